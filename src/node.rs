@@ -99,6 +99,7 @@ const LOG_MEMORY_BYTES: u64 = 16 << 20;
 /// For the binary to run before anything is allocated; see `platform/huge_pages.rs`.
 pub extern "C" fn prepare_memory() {
     platform::disable_automatic_huge_pages();
+    platform::use_one_libc_arena();
 }
 
 /// Runs a node until it is told to stop, or must.

@@ -20,11 +20,13 @@
 //! | `outline.rs` | what an op names, without applying it |
 //! | `feed.rs` | what an op is expected to give to blocked clients |
 //! | `request.rs` | planning or reading a routed request |
+//! | `forecast.rs` | upper bounds of the memory that ops need |
 //! | `op.rs` | decoding and applying an op |
-//! | `growth.rs` | how much memory a request or an op may add, by its own size |
-//! | `forecast.rs` | the same by the stored values, for ops that copy or pad them |
+//! | `growth.rs` | estimates of what a request or an op adds to `used_memory`, by its own size |
 //! | `listing.rs` | how large a write's reply may be |
 
+#[cfg(test)]
+mod allocation_tests;
 mod errors;
 mod families;
 mod feed;
@@ -53,7 +55,7 @@ pub(crate) use families::check_json;
 pub(crate) use families::hyperloglog_registers;
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
-pub(crate) use forecast::{Forecast, is_amplifying};
+pub(crate) use forecast::{Forecast, can_be_measured, is_amplifying};
 pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub(crate) use introspection::command_reply_with;
@@ -68,7 +70,6 @@ pub use parse::{
     parse_integer,
 };
 pub use request::Target;
-/// The name of [`Job`] in release 0.1.
 pub use spec::{
     AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
     ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,
@@ -76,6 +77,8 @@ pub use spec::{
     ScriptCommand, ScriptSource, SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach,
     check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
+/// The name of [`Job`] in release 0.1.
+pub(crate) use spec::{Effects, Peak, Precision};
 
 #[cfg(test)]
 mod transcripts;

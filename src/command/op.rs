@@ -10,6 +10,8 @@ use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::cluster::LATEST_LEVEL;
+#[cfg(test)]
+use crate::command::allocation_tests::Watch;
 use crate::command::families::{self, Extent};
 use crate::command::forecast::is_amplifying;
 use crate::command::outline::Outline;
@@ -198,6 +200,8 @@ pub fn apply_or_wait(
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
 ) -> Applied<()> {
+    #[cfg(test)]
+    let _watch = Watch::begin(op, entry.level, keyspace, reply);
     try_apply(op, position, entry, keyspace, reply, wait)
         .expect("the log's checksums held, so the body is what plan wrote")
 }

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use crate::cluster::LATEST_LEVEL;
 use crate::command::errors::WireError;
-use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW};
-use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, OpCode, Row, Run};
+use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
+use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run};
 use crate::protocol::Args;
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
@@ -20,6 +20,7 @@ struct Table {
     by_code: [Option<Applier>; OpCode::COUNT],
     row_by_code: [Option<&'static Row>; OpCode::COUNT],
     may_feed: [bool; OpCode::COUNT],
+    growth: [Option<Growth>; OpCode::COUNT],
 }
 
 /// All rows, without subcommands.
@@ -90,6 +91,12 @@ pub(super) fn row_of(code: OpCode) -> Option<&'static Row> {
     *TABLE.row_by_code.get(usize::from(code.0))?
 }
 
+/// What bounds the memory of the ops with this code; `None` for an op that no client's command makes.
+#[inline]
+pub(super) fn growth(code: OpCode) -> Option<Growth> {
+    *TABLE.growth.get(usize::from(code.0))?
+}
+
 /// See `Outline::may_feed`.
 pub(super) fn may_feed(code: OpCode) -> bool {
     TABLE.may_feed.get(usize::from(code.0)) == Some(&true)
@@ -136,7 +143,9 @@ impl Table {
             codes.for_each(|code| row_by_code[usize::from(code.0)] = Some(row));
         }
         let may_feed = row_by_code.map(|row| row.is_some_and(|row| row.has(Flag::DenyOom) || moves(row)));
-        Self { rows, by_name, name_bytes_max, by_code, row_by_code, may_feed }
+        let mut growth = row_by_code.map(|row| row?.growth);
+        [SET_IF, SET_IF_EQUAL].iter().for_each(|code| growth[usize::from(code.0)] = Some(Growth::Strings));
+        Self { rows, by_name, name_bytes_max, by_code, row_by_code, may_feed, growth }
     }
 }
 

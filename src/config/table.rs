@@ -145,6 +145,11 @@ impl ConfigTable {
         Self { memory_bytes, ..self }
     }
 
+    /// False if the size of the machine's memory is unknown, as in a simulation.
+    pub(crate) fn knows_memory(&self) -> bool {
+        self.memory_bytes > 0
+    }
+
     /// Hot path: one atomic load.
     pub fn tunables(&self) -> arc_swap::Guard<Arc<Tunables>> {
         self.tunables.load()

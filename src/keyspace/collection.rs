@@ -167,7 +167,7 @@ impl Collection {
         (0..PARTS_MAX).all(|number| self.part(number).is_same(other.part(number)))
     }
 
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let spilled = if self.parts.spilled() { allocated(self.parts.capacity() * size_of::<Tree>()) } else { 0 };
         allocated(size_of::<Self>()) + spilled + self.parts.iter().map(Tree::memory_bytes).sum::<usize>()
     }

@@ -31,6 +31,8 @@ pub struct Keyspace {
     pub(super) bytes: AtomicI64,
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
+    /// See [`Self::spare_bytes`].
+    spare_bytes: AtomicU64,
     pub(super) is_expiry_suspended: AtomicBool,
     pub(super) computed_bytes: AtomicU64,
 }
@@ -89,6 +91,7 @@ impl Keyspace {
             totals: Default::default(),
             bytes: AtomicI64::new(0),
             is_in_bulk_write: AtomicBool::new(false),
+            spare_bytes: AtomicU64::new(u64::MAX),
             is_expiry_suspended: AtomicBool::new(false),
             computed_bytes: AtomicU64::new(0),
         }
@@ -259,6 +262,16 @@ impl Keyspace {
     /// [`Counters::bytes`] alone.
     pub fn bytes(&self) -> u64 {
         count_of(&self.bytes) + self.context.marks.ghosts.bytes()
+    }
+
+    /// The memory that a write may spend on a copy which only shortens the time under a lock. § It differs between
+    /// replicas, so no result may depend on it.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.spare_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn set_spare_bytes(&self, bytes: u64) {
+        self.spare_bytes.store(bytes, Relaxed);
     }
 
     pub fn key_counts(&self, database: u8) -> KeyCounts {

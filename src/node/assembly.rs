@@ -208,6 +208,7 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
         tasks.spawn(raft::announce_address(replication.clone()));
     }
     tasks.spawn(raft::report_memory(replication.clone()));
+    tasks.spawn(raft::watch_headroom(replication.clone()));
     tasks
 }
 

@@ -70,7 +70,9 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         }
         // A pass empties most pages only towards its end, and loses time while it waits for the workers.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
-        if is_requested || is_pressed || (is_slow_tick && policy.has_settled(reading)) {
+        // Writes may be waiting for the memory that an earlier write has freed.
+        let is_awaited = pass.is_none() && shared.replication.is_memory_tight();
+        if is_requested || is_pressed || is_awaited || (is_slow_tick && policy.has_settled(reading)) {
             release_free_memory(&workers).await;
         }
         let reading = read(&shared);

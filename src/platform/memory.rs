@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use rustix::process::{Resource, getrlimit};
+
 use super::linux::{is_native, output_of, proc_text};
 
 /// The smallest of the machine's memory and the limits of this process's cgroup and its ancestors. `None` if the
@@ -13,6 +15,37 @@ pub fn memory_bytes_max() -> Option<u64> {
     }
     let output = output_of(Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]));
     str::from_utf8(&output).ok()?.trim().parse().ok()
+}
+
+/// The resident size at which this process fails: [`memory_bytes_max`], or what fits into its address space.
+pub(crate) fn resident_bytes_max() -> Option<u64> {
+    let of_address_space = getrlimit(Resource::As).current.map(resident_in_address_space);
+    memory_bytes_max().into_iter().chain(of_address_space).min()
+}
+
+/// The program and the threads' stacks take address space, the allocator reserves it 128 MiB at a time, and some of its
+/// pages are only partly used.
+fn resident_in_address_space(bytes: u64) -> u64 {
+    (bytes.saturating_sub(192 << 20) / 8 * 7).max(bytes / 2)
+}
+
+/// About the largest block that can be allocated now; `None` unless the address space is limited. The allocator never
+/// gives address space back, so much free memory may lie in holes that are too small for a large write.
+pub(crate) fn block_bytes_max() -> Option<u64> {
+    // The allocator asks for this much more, to align a block.
+    const ALIGNMENT_BYTES: u64 = 32 << 20;
+    const SMALL_BYTES: u64 = 4 << 20;
+    let limit_bytes = getrlimit(Resource::As).current?;
+    let page_count: u64 = proc_text("/proc/self/statm").split(' ').next()?.parse().ok()?;
+    let reserved_bytes = page_count * rustix::param::page_size() as u64;
+    let least = limit_bytes.saturating_sub(reserved_bytes + ALIGNMENT_BYTES).max(SMALL_BYTES);
+    // These sizes can only come from what is reserved already. The block is not touched, so it takes no memory.
+    let can_allocate = |bytes: &u64| {
+        let mut block = Vec::<u8>::new();
+        block.try_reserve_exact(*bytes as usize).is_ok() && !std::hint::black_box(block.as_ptr()).is_null()
+    };
+    let sizes = std::iter::successors(Some(reserved_bytes), |bytes| Some(bytes / 4 * 3));
+    Some(sizes.take_while(|bytes| *bytes > least).find(can_allocate).unwrap_or(least))
 }
 
 /// `read` returns a file's text, which is empty if the file is missing.

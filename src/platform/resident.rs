@@ -29,6 +29,20 @@ pub fn release_free_memory() {
     mi_collect(true);
 }
 
+/// Keeps glibc from reserving 64 MiB of address space for each thread. Hardly anything here uses its allocator, and
+/// under `ulimit -v` those reservations would take most of the limit.
+pub(crate) fn use_one_libc_arena() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        const M_ARENA_MAX: std::ffi::c_int = -8;
+        unsafe extern "C" {
+            // SAFETY: the signature is that of malloc.h, and the function only stores a setting.
+            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
+        }
+        mallopt(M_ARENA_MAX, 1);
+    }
+}
+
 /// Resident bytes that no file backs. 0 where the system does not say.
 pub fn anonymous_resident_bytes() -> u64 {
     let statm = proc_text("/proc/self/statm");

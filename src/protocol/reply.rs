@@ -7,6 +7,7 @@
 //! written here.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -57,6 +58,26 @@ pub struct Reply {
     large_bytes: usize,
     protocol: Protocol,
     discarded: bool,
+    limit: Limit,
+}
+
+/// What happens before a reply's buffer grows for a bulk string.
+#[derive(Debug, Default)]
+enum Limit {
+    #[default]
+    None,
+    /// The rest of the reply is discarded if the buffer would pass this size.
+    Kept(usize),
+    Metered(Arc<dyn ReplyMeter>),
+}
+
+/// Counts a reply's memory while it is built. The budget of clients implements this from a higher layer.
+pub(crate) trait ReplyMeter: std::fmt::Debug + Send + Sync {
+    /// Counts bytes that are about to be allocated. This may block until there is room for them.
+    fn add(&self, bytes: usize);
+
+    /// The limit on the buffers of all clients.
+    fn bytes_max(&self) -> usize;
 }
 
 /// Replies that are not filled in yet, on their way from where they were made to the connection's socket.
@@ -159,6 +180,20 @@ impl Reply {
     /// Every method is a no-op: a replica that answers nobody.
     pub fn discard() -> Self {
         Self { discarded: true, ..Self::default() }
+    }
+
+    /// A reply that is of no use beyond `bytes_max`. It then keeps what was written, and counts as discarded.
+    pub(crate) fn kept_up_to(protocol: Protocol, bytes_max: usize) -> Self {
+        Self { protocol, limit: Limit::Kept(bytes_max), ..Self::default() }
+    }
+
+    /// Only for a thread that may block. `None` ends the counting.
+    pub(crate) fn set_meter(&mut self, meter: Option<Arc<dyn ReplyMeter>>) {
+        self.limit = meter.map_or(Limit::None, Limit::Metered);
+    }
+
+    pub(crate) fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
+        if let Limit::Metered(meter) = &self.limit { Some(meter.clone()) } else { None }
     }
 
     pub fn protocol(&self) -> Protocol {
@@ -298,10 +333,28 @@ impl Reply {
         if self.discarded {
             return;
         }
-        self.buffer.reserve(bytes.len() + 32);
+        let needed = bytes.len() + 32;
+        if self.buffer.capacity() - self.buffer.len() < needed && !self.grow(needed) {
+            return;
+        }
         self.number(b'$', bytes.len() as i64);
         self.buffer.put_slice(bytes);
         self.buffer.put_slice(b"\r\n");
+    }
+
+    /// False if the reply is discarded instead.
+    #[inline(never)]
+    fn grow(&mut self, bytes: usize) -> bool {
+        match &self.limit {
+            Limit::None => (),
+            Limit::Kept(bytes_max) => self.discarded = self.buffer.len() + bytes > *bytes_max,
+            // The buffer at least doubles.
+            Limit::Metered(meter) => meter.add(bytes.max(self.buffer.capacity())),
+        }
+        if !self.discarded {
+            self.buffer.reserve(bytes);
+        }
+        !self.discarded
     }
 
     /// Writes a bulk string of `length` bytes that come in pieces. A large string is kept by reference count until the

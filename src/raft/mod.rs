@@ -15,6 +15,7 @@
 //! | `snapshot` | snapshot files |
 //! | `log` | the node's write-ahead log, shared by all groups, and free disk space |
 //! | `proposal` | writes on their way into the log |
+//! | `headroom` | the memory that the nodes have left below their own limits |
 //! | `outcomes` | what has become of forwarded writes |
 //! | `lease` | the leader lease |
 //! | `disk` | the data directory's small files |
@@ -29,6 +30,7 @@ pub mod failpoints;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod group;
+mod headroom;
 mod lease;
 mod level;
 mod log;
@@ -45,6 +47,7 @@ mod types;
 
 pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
+pub(crate) use blocking::rest;
 #[cfg(test)]
 pub use blocking::set_interleaving;
 pub(crate) use bootstrap::formation::{demands_password, form_keeping_port};
@@ -71,6 +74,7 @@ pub(crate) use offline::{GroupCopy, RecoveryEnd, Salvage, SalvageError, salvage_
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
 pub(crate) use proposal::{FollowFence, Reach};
+pub(crate) use replication::watch_headroom;
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, ReplicaReport, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure,

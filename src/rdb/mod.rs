@@ -8,6 +8,7 @@
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
 //! | `trailer`, `file/` | the payloads of DUMP; whole files |
+//! | `footprint` | the memory that reading a value will take |
 //! | `lzf`, `crc` | decompression and the checksum |
 //!
 //! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
@@ -17,6 +18,7 @@ mod cbor;
 mod crc;
 mod error;
 pub mod file;
+mod footprint;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
 mod input;
@@ -33,6 +35,7 @@ mod trailer;
 mod write;
 
 pub use error::DumpError;
+pub(crate) use footprint::{Footprint, expanded_bytes};
 #[cfg(fuzzing)]
 pub use fuzzing::check_round_trip;
 pub use input::Input;

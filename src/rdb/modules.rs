@@ -53,6 +53,21 @@ pub fn read(input: &mut Input<'_>, hasher: MemberHasher) -> Result<Collection, D
     require(input.length()? == END).map(|()| collection)
 }
 
+/// The JSON text of a module's value, or `Some(None)` for a Bloom filter. `None` if the value is malformed, or if its
+/// text could take more than `bytes_max`.
+pub(super) fn json_of<'a>(input: &mut Input<'a>, bytes_max: u64) -> Option<Option<Cow<'a, [u8]>>> {
+    // A byte of CBOR makes up to six of text, whose buffer may have doubled.
+    const BYTES_PER_CBOR_BYTE: u64 = 14;
+    match input.length().ok()? {
+        JSON_TEXT => string(input).ok().map(Some),
+        JSON_CBOR => {
+            let cbor = string(input).ok().filter(|cbor| cbor.len() as u64 * BYTES_PER_CBOR_BYTE <= bytes_max)?;
+            cbor::to_json(&cbor).ok().map(|json| Some(json.into()))
+        }
+        _ => Some(None),
+    }
+}
+
 pub fn write_document(document: &Document, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
     begin(JSON_TEXT, key, output)?;
     begin_string(document.root().text_len(usize::MAX)?, output)?;

@@ -50,6 +50,8 @@ pub mod moves;
 mod node_readiness;
 mod notifications;
 mod open_files;
+#[cfg(target_os = "linux")]
+mod oversized;
 mod packaged_configs;
 mod passwords;
 mod peer_auth;

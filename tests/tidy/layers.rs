@@ -53,6 +53,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "disk",
             "lease",
             "outcomes",
+            "headroom",
             "proposal",
             "log",
             "snapshot",
@@ -81,6 +82,8 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "feed",
             "request",
             "forecast",
+            // Test builds check the bound of each op that is applied.
+            "allocation_tests",
             "op",
             "growth",
             "listing",

@@ -333,6 +333,8 @@ pub enum WireError {
     SaveWithoutDisk,
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
+    #[error("OOM command not allowed when it may need more memory than a node has left.")]
+    NoMemoryLeft,
 
     // Connections.
     #[error("NOAUTH Authentication required.")]

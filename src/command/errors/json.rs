@@ -53,4 +53,7 @@ pub enum JsonError {
     /// Our own.
     #[error("ERR the command would take too much work on this JSON document; use a narrower path")]
     TooMuchWork,
+    /// Our own.
+    #[error("ERR the reply would be far larger than its document, and above maxmemory-clients")]
+    ReplyTooLarge,
 }

@@ -30,7 +30,6 @@ pub use json::fuzzing::check_json;
 pub use json::{Extent, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
-pub use zset::range_bytes;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! commands! { [Bitmap]                                    the ACL categories of the block
-//!     "setbit" 4 [Write DenyOom] key(1, Update) write(31, setbit);
+//!     "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_peak);
 //!     name, arity (negative: at least), flags, clauses
 //! }
 //! ```
@@ -23,6 +23,7 @@
 //! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
 //! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
 //! | `trim_write(code, function)` | the same, for XADD, whose work depends on how it trims |
+//! | `by_request(n, m)`, `by_strings()`, `by_element()`, `by_keys(function)` | bounds a write's memory; see `peak.rs` |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
@@ -35,6 +36,7 @@ use crate::command::spec::codec::OpCode;
 use crate::command::spec::docs::DocsLine;
 use crate::command::spec::flags::{Category, Flag, Tip};
 use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+use crate::command::spec::peak::Growth;
 use crate::command::spec::read_view::ViewFn;
 use crate::command::spec::row::{CheckFn, Row, Run, WriteFn};
 use crate::protocol::Args;
@@ -59,6 +61,7 @@ pub struct Declaration {
     check_reach: Option<CheckFn>,
     view: Option<ViewFn>,
     joint: Option<(OpCode, WriteFn)>,
+    growth: Option<Growth>,
     run: Run,
 }
 
@@ -137,6 +140,18 @@ macro_rules! clause {
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)
     };
+    ($line:ident $name:literal by_request($stored:literal, $copied:literal)) => {
+        $line.growth(spec::Growth::Request { stored: $stored, copied: $copied })
+    };
+    ($line:ident $name:literal by_strings()) => {
+        $line.growth(spec::Growth::Strings)
+    };
+    ($line:ident $name:literal by_element()) => {
+        $line.growth(spec::Growth::Element)
+    };
+    ($line:ident $name:literal by_keys($function:path)) => {
+        $line.growth(spec::Growth::Keys(|args, sizing| $function(args.behind_subcommand($name), sizing)))
+    };
     ($line:ident $name:literal reach($check:path)) => {
         $line.check_reach($check)
     };
@@ -174,6 +189,7 @@ impl Declaration {
             check_reach: None,
             view: None,
             joint: None,
+            growth: None,
             run: Run::Container,
         }
     }
@@ -205,6 +221,10 @@ impl Declaration {
 
     pub fn joint(self, code: OpCode, function: WriteFn) -> Self {
         Self { joint: Some((code, function)), ..self }
+    }
+
+    pub(crate) fn growth(self, growth: Growth) -> Self {
+        Self { growth: Some(growth), ..self }
     }
 
     pub fn view(self, function: ViewFn) -> Self {
@@ -243,6 +263,13 @@ impl Declaration {
         let (keys, is_fixed) = KeyRange::covering(&self.key_specs);
         // § Routing trusts the range unless there is a check, so a key outside the range would escape CROSSSLOT.
         assert_eq!(is_fixed, self.check_keys.is_none(), "{}: movable keys, and only those, have a check", self.name);
+        // § A write without a bound could exhaust the memory of every replica.
+        assert_eq!(
+            self.run.plan().is_some(),
+            self.growth.is_some(),
+            "{}: writes, and only they, have a bound",
+            self.name
+        );
         if let Some(spec) = self.key_specs.first_mut() {
             spec.notes = docs.key_note;
         }
@@ -261,6 +288,7 @@ impl Declaration {
             view: self.view,
             joint: self.joint,
             check_reach: self.check_reach,
+            growth: self.growth,
         }
     }
 

@@ -8,6 +8,7 @@ mod flags;
 mod job;
 mod keys;
 mod node_command;
+mod peak;
 mod pubsub_command;
 mod read_view;
 mod replies;
@@ -15,6 +16,7 @@ mod routing;
 mod row;
 mod sample;
 mod scan;
+mod sizing;
 mod syntax;
 mod wait;
 mod write_view;
@@ -34,6 +36,7 @@ pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SlowlogCommand, TransactionCommand,
 };
+pub(crate) use peak::{Growth, Peak, PeakFn, SLACK_BYTES, UNBOUNDED};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
@@ -41,6 +44,7 @@ pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use sample::{Sample, reply_element};
 pub use scan::Scan;
+pub(crate) use sizing::{Effects, Precision, Size, Sizing};
 pub use syntax::{Argument, ArgumentType};
 pub use wait::Wait;
 pub use write_view::{DbMut, Expiry, Occasion};

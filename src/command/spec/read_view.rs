@@ -146,6 +146,11 @@ impl<'a> Db<'a> {
         self.unless_due(self.bucket_of(key).peek(key, self.time))
     }
 
+    /// The memory of the collections that were fetched.
+    pub(crate) fn found_bytes(&self) -> usize {
+        self.found.iter().map(Entry::memory_bytes).sum()
+    }
+
     /// Announces work on collections that takes about as long as copying `bytes` bytes (see `Tree::work_bytes`). If
     /// that is too long for the lock, this fails, and the function is run again without the lock.
     ///

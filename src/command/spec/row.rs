@@ -10,6 +10,7 @@ use crate::command::spec::docs::Docs;
 use crate::command::spec::flags::{Category, Flag};
 use crate::command::spec::keys::{KeyRange, KeySpec};
 use crate::command::spec::node_command::NodeCommand;
+use crate::command::spec::peak::Growth;
 use crate::command::spec::read_view::{ReadOutcome, ViewFn};
 use crate::command::spec::write_view::DbMut;
 use crate::keyspace::{Bucket, Time};
@@ -40,6 +41,8 @@ pub struct Row {
     /// For a command whose options can make it read keys that the request does not name: fails if such keys may lie in
     /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
     pub check_reach: Option<CheckFn>,
+    /// Every write has one.
+    pub(crate) growth: Option<Growth>,
 }
 
 /// How a command is carried out.

@@ -119,6 +119,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         if needed <= self.level { Ok(()) } else { Err(WireError::FeatureLevel { needed, current: self.level }) }
     }
 
+    /// The feature level that the op's entry was logged with.
+    pub(crate) fn level(&self) -> u16 {
+        self.level
+    }
+
     /// The key's entry, of any type, marked as used.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry<'_>> {
         self.buckets.of(key, self.database).live(key, self.due_at)
@@ -234,7 +239,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
     /// Like [`Self::update`], for work that grows with the collection and that `bytes` estimates (see
     /// `Tree::work_bytes`). If that or the op itself is very large, and nothing has changed yet, `change` edits a clone
-    /// with the lock released, which then replaces the collection.
+    /// with the lock released, which then replaces the collection. § The clone can come to a second copy of the whole
+    /// collection, which no command's bound includes, so it is made only if the node has that memory to spare.
     pub fn update_long<T: CollectionType, R>(
         &mut self,
         key: &[u8],
@@ -248,7 +254,9 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             let was_empty = collection.is_empty();
             let mut value = T::from(collection);
             let work_bytes = bytes(&value).saturating_add(self.op_bytes);
-            if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed {
+            let has_room =
+                |value: &T| Into::<Collection>::into(value.clone()).memory_bytes() as u64 <= keyspace.spare_bytes();
+            if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed && has_room(&value) {
                 long = Some((work_bytes, value.clone()));
             } else {
                 if work_bytes > LOCKED_BYTES_MAX {

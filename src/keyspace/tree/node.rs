@@ -1,12 +1,17 @@
 //! The nodes of a tree, and reading it by rank. Hot path. `search.rs` finds keys, and `write.rs` changes the tree.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::keyspace::memory::{ARC_BYTES, allocated};
 use crate::keyspace::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
 
 /// Handling an element takes about as long as copying this many bytes, beside the element's own.
 const ELEMENT_WORK_BYTES: usize = 64;
+
+/// The longest element that any tree of this process has held. Most applications have only short elements, and a write
+/// that copies one element can then be bounded without a look at its key.
+static LONGEST_BYTES: AtomicUsize = AtomicUsize::new(PACKED_ELEMENT_BYTES_MAX);
 
 /// A sequence of byte strings. Every subtree is a `Tree` too, so a parent has its children's figures at hand.
 #[derive(Debug, Clone, Default)]
@@ -47,6 +52,22 @@ impl Tree {
     /// An estimate of the work on `count` elements of average size, in the unit of the views' `work` and `compute`.
     pub fn work_bytes(&self, count: usize) -> usize {
         count.saturating_mul(ELEMENT_WORK_BYTES + self.memory_bytes / self.len.max(1))
+    }
+
+    /// No element of any tree is longer than this.
+    pub(crate) fn any_element_bytes_max() -> usize {
+        LONGEST_BYTES.load(Relaxed)
+    }
+
+    /// The length of the longest element, or `least` if that is more. `least` must be at least a leaf's size.
+    pub(crate) fn longest_bytes(&self, least: usize) -> usize {
+        match &self.node {
+            Node::Single(element) => element.len().max(least),
+            Node::Inner(children) if self.memory_bytes > least => {
+                children.iter().fold(least, |longest, child| child.longest_bytes(longest))
+            }
+            Node::Empty | Node::Leaf(_) | Node::Inner(_) => least,
+        }
     }
 
     pub fn get(&self, rank: usize) -> Option<&[u8]> {
@@ -137,7 +158,12 @@ impl Tree {
         (self.first, self.len, self.memory_bytes) = match &self.node {
             Node::Empty => (0, 0, 0),
             Node::Leaf(leaf) => (prefix_of(leaf.get(0)), leaf.len(), leaf.memory_bytes()),
-            Node::Single(element) => (prefix_of(element), 1, shared_vector(element.capacity())),
+            Node::Single(element) => {
+                if element.len() > LONGEST_BYTES.load(Relaxed) {
+                    LONGEST_BYTES.fetch_max(element.len(), Relaxed);
+                }
+                (prefix_of(element), 1, shared_vector(element.capacity()))
+            }
             Node::Inner(children) => {
                 let sum = |figure: fn(&Self) -> usize| children.iter().map(figure).sum::<usize>();
                 let own_bytes = shared_vector(children.len() * size_of::<Self>());

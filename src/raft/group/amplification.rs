@@ -5,15 +5,16 @@
 //! of its request. An entry ends with the op that may take the entry's unannounced growth beyond a small fraction of
 //! the limit, and later writes are admitted by what that entry really added.
 
-use crate::command::{Forecast, Outline, is_amplifying};
+use crate::command::{Outline, is_amplifying};
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::proposal::{Allowance, Submission};
 
 /// The ops before an entry's last op may add the memory limit divided by this, beyond the size of their requests.
 const UNANNOUNCED_PART: u64 = 64;
-/// Those ops may instead add the free memory divided by this, if that is more. The remainder is a margin for a sorted
-/// set that is built from a smaller set.
-const FREE_PART: u64 = 3;
+/// Those ops may instead add the free memory divided by this, if that is more.
+const FREE_PART: u64 = 2;
+/// An entry with less unannounced growth than this does not wait for the entries in flight.
+const OVERLAPPED_BYTES_MAX: u64 = 64 << 10;
 /// How far a running transaction or script may exceed the memory limit. Redis lets it write on without any bound.
 const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
 
@@ -29,24 +30,33 @@ impl Proposer {
         if !submissions.iter().map(|submission| submission.chunk.op_bytes()).any(has_amplifier) {
             return Some(0);
         }
-        // Wait for the entries in flight, because they may change the source keys that the forecast reads.
-        if !self.await_applied(leadership).await {
-            return None;
+        let (mut bytes, mut last) = self.find_last_op(leadership, submissions);
+        // The entries in flight make the bounds loose, and their own unannounced growth does not show yet.
+        if bytes >= OVERLAPPED_BYTES_MAX && leadership.window.in_flight().0 > 0 {
+            self.await_applied(leadership).await.then_some(())?;
+            (bytes, last) = self.find_last_op(leadership, submissions);
         }
-        let (mut bytes, bytes_max) = (0_u64, self.unannounced_bytes_max());
-        let mut forecast = Forecast::new(&self.state.keyspace, self.state.stamp());
-        let last = submissions.iter().enumerate().find_map(|(index, submission)| {
-            let op = Outline::all(submission.chunk.op_bytes()).position(|op| {
-                bytes = bytes.saturating_add(forecast.add(op));
-                bytes > bytes_max
-            })?;
-            Some((index, op))
-        });
         if let Some((index, op)) = last {
             submissions[index].chunk.defer_behind(op + 1);
             submissions.drain(index + 1..).for_each(|submission| self.put_back(submission));
         }
         Some(bytes)
+    }
+
+    /// The unannounced growth up to the op that must end the entry, and the indexes of that op's submission and of the
+    /// op in it.
+    fn find_last_op(&self, leadership: &Leadership, submissions: &[Submission]) -> (u64, Option<(usize, usize)>) {
+        let (mut bytes, bytes_max) = (0_u64, self.unannounced_bytes_max());
+        let mut forecast = self.begin_fitting(leadership).forecast;
+        let last = submissions.iter().enumerate().find_map(|(index, submission)| {
+            let op = Outline::all(submission.chunk.op_bytes()).position(|op| {
+                let counted_bytes = forecast.add(op, &self.state.keyspace).counted_bytes;
+                bytes = bytes.saturating_add(if is_amplifying(op) { counted_bytes } else { 0 });
+                bytes > bytes_max
+            })?;
+            Some((index, op))
+        });
+        (bytes, last)
     }
 
     /// Limit on an entry's unannounced growth. A node's groups decide at the same time, so each uses only its share of

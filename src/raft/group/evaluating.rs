@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::command::op::{self, EntryFacts};
-use crate::command::{Outline, growth_bytes};
+use crate::command::{Outline, Peak, growth_bytes};
 use crate::keyspace::{Scratch, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
@@ -29,7 +29,8 @@ use crate::raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use crate::raft::blocking::blocking;
 use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::{Leadership, Proposer};
-use crate::raft::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
+use crate::raft::headroom::{Claim, Fitting};
+use crate::raft::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Load, Submission, reroute};
 use crate::raft::state_machine::GroupState;
 use crate::slot::KeySlot;
 
@@ -56,6 +57,8 @@ struct Evaluated {
     /// The submissions that did not fit in the entry.
     left: Vec<Submission>,
     has_run_long: bool,
+    fitting: Fitting,
+    claim: Option<Claim>,
 }
 
 /// The input of an evaluation, on whichever thread it runs.
@@ -65,6 +68,7 @@ struct Job {
     ops: Chunk,
     requests: Vec<Submission>,
     allowance: Allowance,
+    fitting: Fitting,
     /// The key slots that entries in flight may change; see `overlay.rs`.
     blocked: Vec<KeySlot>,
 }
@@ -92,14 +96,15 @@ impl Proposer {
     ) -> bool {
         let requests: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.has_requests()).collect();
         let request_bytes: usize = requests.iter().map(|submission| submission.chunk.bytes()).sum();
-        let Some(mut evictions) = self.room_for_evaluation(leadership, request_bytes as u64).await else {
+        let is_led = self.room().fits(Peak::default()) || Box::pin(self.await_any_room()).await.is_some();
+        let evictions = if is_led { self.room_for_evaluation(leadership, request_bytes as u64).await } else { None };
+        let Some(mut evictions) = evictions else {
             reroute(requests);
             return false;
         };
         let formed = self.form_isolated(leadership, evictions.chunk.take(), requests).await;
-        let Some((entry, Evaluated { ops, growth_bytes, done: mut parts, unlogged, left, .. })) = formed else {
-            return false;
-        };
+        let Some((entry, evaluated)) = formed else { return false };
+        let Evaluated { ops, growth_bytes, done: mut parts, unlogged, left, mut fitting, claim, .. } = evaluated;
         left.into_iter().for_each(|submission| self.put_back(submission));
         self.answer_unlogged(leadership, entry, unlogged);
         self.overlay.end_entry(&leadership.window, entry.seq, ops.op_bytes().len());
@@ -112,14 +117,20 @@ impl Proposer {
         }
         parts.insert(0, Submission::unanswered(ops));
         // With a memory limit, plain writes need room of their own.
+        let mut fits = |chunk: &Chunk| fitting.try_add(chunk.op_bytes(), &self.state.keyspace);
         if !self.keeps_memory_limit() && !planted::is(Bug::EntryChangedAfterEvaluation) {
-            parts.extend(submissions.extract_if(.., |submission| may_follow_evaluated(&submission.chunk)));
+            let may_follow = |one: &mut Submission| {
+                may_follow_evaluated(&one.chunk) && (one.chunk.waiter.is_some() || fits(&one.chunk))
+            };
+            parts.extend(submissions.extract_if(.., may_follow));
         }
         self.add_attempts(leadership, &mut parts);
+        submissions.extend(parts.extract_if(.., |one| one.chunk.waiter.is_some() && !fits(&one.chunk)));
         if planted::is(Bug::EntryChangedAfterEvaluation) {
             parts.splice(..0, submissions.drain(..));
         }
-        self.propose_as(leadership, (BatchKind::Isolated, entry), parts, in_vain).await;
+        let content = (parts, Some(Load::new(fitting, claim)));
+        self.propose_as(leadership, (BatchKind::Isolated, entry), content, in_vain).await;
         true
     }
 
@@ -170,10 +181,12 @@ impl Proposer {
         let entry = self.next_entry();
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
-        let job = Job { entry, ops, requests, allowance: self.allowance(), blocked: blocked.unwrap_or_default() };
+        let (allowance, fitting) = (self.allowance(), self.begin_fitting(leadership));
+        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
         let evaluated = if job.requests.is_empty() {
             let (done, unlogged, left) = Default::default();
-            Some(Evaluated { ops: job.ops, growth_bytes: 0, done, unlogged, left, has_run_long: false })
+            let Job { ops, fitting, .. } = job;
+            Some(Evaluated { ops, growth_bytes: 0, done, unlogged, left, has_run_long: false, fitting, claim: None })
         } else if is_brief && let Some(scratch) = &mut self.overlay.scratch {
             let evaluated = job.run(&self.state, scratch, None);
             self.brief_from = evaluated.has_run_long.then(|| Instant::now() + BRIEF_PAUSE);
@@ -223,10 +236,16 @@ impl Proposer {
             result = &mut work => (result, true),
         };
         // Blocking work fails only when the process is ending.
-        let (scratch, evaluated) = result.ok()?;
+        let (scratch, mut evaluated) = result.ok()?;
         self.overlay.scratch = Some(scratch);
-        if is_wanted {
-            return Some(evaluated);
+        // This node has run the writes already. If the peers turn out to be fuller, the next evaluation refuses them.
+        let peak = evaluated.fitting.peak;
+        if is_wanted && let Some(claim) = self.claim(peak).await {
+            let fits = claim.is_none() || self.room().remote().for_freeing().fits(peak);
+            evaluated.claim = claim;
+            if fits {
+                return Some(evaluated);
+            }
         }
         let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
         reroute(evaluated.done.into_iter().chain(unlogged).chain(evaluated.left));
@@ -242,7 +261,10 @@ impl Proposer {
             };
             if bytes >= BATCH_BYTES_MAX {
                 evaluated.left.push(submission);
-            } else if submission.chunk.plan(entry.stamp) && owns(&submission.chunk) {
+            } else if submission.chunk.plan(entry.stamp)
+                && owns(&submission.chunk)
+                && evaluated.fitting.try_add(submission.chunk.op_bytes(), &self.state.keyspace)
+            {
                 bytes += submission.chunk.bytes();
                 evaluated.growth_bytes += growth_bytes(submission.chunk.op_bytes());
                 evaluated.done.push(submission);
@@ -267,8 +289,18 @@ impl Job {
         let (GroupState { keyspace: source, watches, .. }, never) = (state, AtomicBool::new(false));
         let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
         let (applied, blocked) = (state.stamp(), &self.blocked[..]);
-        let lent =
-            Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance: self.allowance, is_brief };
+        let (allowance, mut fitting) = (self.allowance, self.fitting);
+        let lent = Lent {
+            source,
+            watches,
+            scratch,
+            applied,
+            blocked,
+            is_abandoned,
+            allowance,
+            fitting: &mut fitting,
+            is_brief,
+        };
         let mut evaluation = Evaluation::new(lent, self.entry, self.ops);
         let (mut done, mut unlogged, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new(), Vec::new());
         for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
@@ -282,7 +314,7 @@ impl Job {
         }
         let has_run_long = evaluation.has_run_long();
         let (ops, growth_bytes) = evaluation.finish();
-        Evaluated { ops, growth_bytes, done, unlogged, left, has_run_long }
+        Evaluated { ops, growth_bytes, done, unlogged, left, has_run_long, fitting, claim: None }
     }
 }
 

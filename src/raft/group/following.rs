@@ -10,11 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::BytesMut;
 
 use crate::cluster::{FollowStatus, LinkState, LinkStatus};
-use crate::command::Outline;
+use crate::command::op::EntryFacts;
+use crate::command::{Forecast, Outline, Peak};
 use crate::protocol::Protocol;
 use crate::raft::batch::BatchKind;
 use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::{Leadership, Proposer};
+use crate::raft::headroom::Fitting;
 use crate::raft::proposal::{Chunk, ChunkOutcome, FollowFence, Item, Submission, reroute};
 use crate::raft::state_machine::{FollowOp, FollowState, GroupState};
 use crate::slot::{KeySlot, Slot};
@@ -62,6 +64,14 @@ impl Group {
         }
     }
 
+    /// Whether the group's nodes have the memory for these writes of the source. No entry may be in flight. § This may
+    /// block for as long as the writes take.
+    pub(crate) fn has_memory_for(&self, ops: &[u8]) -> bool {
+        let entry = EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed) };
+        let (forecast, room) = (Forecast::new(entry.level, []), self.memory.room(self.id()));
+        Fitting { forecast, room, peak: Peak::default() }.fits_whole(ops, self.keyspace(), entry)
+    }
+
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied. The caller
     /// has checked the feature level.
     pub(crate) async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
@@ -98,7 +108,7 @@ impl Proposer {
             let is_isolated = matches!(fence, FollowFence::Link { has_transaction: true, .. });
             let (kind, entry) = (if is_isolated { BatchKind::Isolated } else { BatchKind::Ops }, self.next_entry());
             self.awaits_fenced = true;
-            self.propose_as(leadership, (kind, entry), vec![submission], false).await;
+            self.propose_as(leadership, (kind, entry), (vec![submission], None), false).await;
         }
         false
     }

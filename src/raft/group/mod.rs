@@ -4,11 +4,11 @@
 //! replica with the given `settings`. Its tasks are `proposer` (packs writes into entries), `leadership` (opens and
 //! closes the lease and the proposer's intake) and `maintenance` (expiry, snapshots, log purging). `election` reports
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
-//! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating` forms
-//! those of transactions and scripts, with `overlay` on top of entries in flight. `waiting` and `watching` serve
-//! blocking commands and WATCH. `meta` is the group that holds the topology. `replica_reads` and `read_rounds` let a
-//! follower answer reads. `trimming` purges a log that is kept in memory. `liveness` decides whether the deadlines of
-//! requests run. `inquiry` tells what has become of a forwarded call.
+//! log segments and directories. `room` keeps the proposer's entries within `maxmemory`, and `fitting` within the
+//! nodes' own limits. `evaluating` forms those of transactions and scripts, with `overlay` on top of entries in flight.
+//! `waiting` and `watching` serve blocking commands and WATCH. `meta` is the group that holds the topology.
+//! `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a log that is kept in memory.
+//! `liveness` decides whether the deadlines of requests run. `inquiry` tells what has become of a forwarded call.
 //!
 //! # Tasks
 //!
@@ -27,6 +27,7 @@
 mod amplification;
 mod election;
 mod evaluating;
+mod fitting;
 mod following;
 mod handle;
 mod image;

@@ -23,7 +23,7 @@ use crate::raft::group::room::RoomState;
 use crate::raft::log::{GroupLog, Space};
 use crate::raft::memory::Evictor;
 use crate::raft::outcomes::{TICKET_LEVEL, ballot_of};
-use crate::raft::proposal::{Cadence, Cohorts, Cycle, InFlight, PendingEntry, Submission, Window, reroute};
+use crate::raft::proposal::{Cadence, Cohorts, Cycle, InFlight, Load, PendingEntry, Submission, Window, reroute};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
 
@@ -86,6 +86,9 @@ pub struct Proposer {
     cohorts: Cohorts,
     cadence: Cadence,
 }
+
+/// The chunks of an entry, and their load if they hold clients' writes.
+pub(super) type Content = (Vec<Submission>, Option<Load>);
 
 /// The next entry.
 #[derive(Debug, Default)]
@@ -227,8 +230,13 @@ impl Proposer {
                 continue;
             }
             self.add_attempts(&leadership, &mut submissions);
-            if !submissions.is_empty() {
-                self.propose(&leadership, submissions, in_vain).await;
+            if submissions.is_empty() {
+                continue;
+            }
+            match self.fit(&leadership, &mut submissions).await {
+                Some(_) if submissions.is_empty() => (),
+                Some(load) => self.propose(&leadership, (submissions, Some(load)), in_vain).await,
+                None => reroute(submissions),
             }
         }
         self.state.pending.unknown_all();
@@ -255,7 +263,7 @@ impl Proposer {
     /// Adds the attempts of the blocked clients that are due, or that these submissions may serve.
     pub(super) fn add_attempts(&self, leadership: &Leadership, submissions: &mut Vec<Submission>) {
         if self.state.waiters.is_in_use() {
-            let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
+            let (state, level) = (&self.state, self.level());
             state.waiters.add_attempts(submissions, &state.keyspace, time_of(state), level);
             let is_refused = |one: &Submission| !self.admits(leadership, one) || self.is_shut_out(&one.chunk);
             reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && is_refused(one)));
@@ -346,19 +354,23 @@ impl Proposer {
     pub(super) fn next_entry(&mut self) -> EntryFacts {
         self.seq += 1;
         self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
-        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.level.load(Ordering::Relaxed) }
+        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.level() }
     }
 
-    pub(super) async fn propose(&mut self, leadership: &Leadership, submissions: Vec<Submission>, in_vain: bool) {
+    pub(super) fn level(&self) -> u16 {
+        self.state.level.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn propose(&mut self, leadership: &Leadership, content: Content, in_vain: bool) {
         let entry = self.next_entry();
-        self.propose_as(leadership, (BatchKind::Ops, entry), submissions, in_vain).await;
+        self.propose_as(leadership, (BatchKind::Ops, entry), content, in_vain).await;
     }
 
     pub(super) async fn propose_as(
         &mut self,
         leadership: &Leadership,
         (kind, EntryFacts { stamp, seq, level }): (BatchKind, EntryFacts),
-        mut submissions: Vec<Submission>,
+        (mut submissions, load): Content,
         in_vain: bool,
     ) {
         let (leader, origin) = (leadership.leader, self.state.origin);
@@ -376,7 +388,7 @@ impl Proposer {
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
         self.state.progress.set_eager(self.cadence.has_time_to_spare());
         self.state.metrics.batch_bytes.record(batch.0.len() as f64);
-        let in_flight = InFlight { seq, bytes: batch.0.len(), ops, evaluated_bytes, has_attempts };
+        let in_flight = InFlight { seq, bytes: batch.0.len(), ops, evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
         let proposed = std::time::Instant::now();
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });

@@ -68,6 +68,7 @@ impl Proposer {
             return reroute(submissions);
         };
         self.add_attempts(leadership, &mut submissions);
+        let Some(load) = self.fit(leadership, &mut submissions).await else { return reroute(submissions) };
         let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
         let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
         let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
@@ -106,7 +107,7 @@ impl Proposer {
         if !submissions.is_empty() {
             self.evictor.proposed(evictions, growth);
             self.room.note_unannounced(unannounced_bytes);
-            self.propose(leadership, submissions, in_vain).await;
+            self.propose(leadership, (submissions, Some(load)), in_vain).await;
         }
     }
 
@@ -204,10 +205,10 @@ impl Proposer {
         }
     }
 
-    async fn propose_evictions(&mut self, leadership: &Leadership, mut evictions: Evictions) {
+    pub(super) async fn propose_evictions(&mut self, leadership: &Leadership, mut evictions: Evictions) {
         if let Some(chunk) = evictions.chunk.take() {
             self.evictor.proposed(evictions, 0);
-            self.propose(leadership, vec![Submission::unanswered(chunk)], false).await;
+            self.propose(leadership, (vec![Submission::unanswered(chunk)], None), false).await;
         }
     }
 

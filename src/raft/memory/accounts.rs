@@ -17,6 +17,8 @@ use crate::cluster::{GroupId, NodeId};
 use crate::command::OpCode;
 use crate::config::{ConfigTable, EvictionPolicy};
 use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
+use crate::platform;
+use crate::raft::headroom::{Figures, Headroom, Room};
 use crate::raft::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::raft::state_machine::{CatchUp, GroupState};
 
@@ -68,6 +70,9 @@ pub struct MemoryAccounts {
     pub report_due: Notify,
     pub catch_up: Arc<CatchUp>,
     pub(crate) is_limit_suspended: AtomicBool,
+    pub(crate) headroom: Arc<Headroom>,
+    /// The resident size at which this process fails; 0 if that is unknown.
+    process_limit_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +93,51 @@ impl MemoryAccounts {
         let (books, report_due) = (Mutex::default(), Notify::new());
         let is_limit_suspended = AtomicBool::new(false);
         let catch_up = Arc::new(CatchUp::new(parameters.clone()));
-        Self { parameters, level, books, calm_limit_bytes, peer_limit_bytes, report_due, catch_up, is_limit_suspended }
+        let accounts = Self {
+            parameters,
+            level,
+            books,
+            calm_limit_bytes,
+            peer_limit_bytes,
+            report_due,
+            catch_up,
+            is_limit_suspended,
+            headroom: Arc::default(),
+            process_limit_bytes: AtomicU64::new(0),
+        };
+        accounts.read_process_limit();
+        accounts
+    }
+
+    pub(crate) fn read_process_limit(&self) {
+        let is_known = self.process_limit_bytes.load(Relaxed) > 0;
+        // Outside Linux the limit never changes, and reading it starts a program.
+        if self.parameters.knows_memory() && (cfg!(target_os = "linux") || !is_known) {
+            self.process_limit_bytes.store(platform::resident_bytes_max().unwrap_or(0), Relaxed);
+        }
+    }
+
+    /// Measures the memory of this process for [`Self::room`].
+    pub(crate) fn measure(&self) {
+        let limit_bytes = self.process_limit_bytes.load(Relaxed);
+        let sizes = |books: &Books| books.accounts.iter().map(|(group, (held, _))| (*group, held.bytes())).collect();
+        // The data is read first, so that growth in between counts twice rather than not at all.
+        let groups = sizes(&self.books.lock());
+        let resident_bytes = if limit_bytes > 0 { platform::anonymous_resident_bytes() } else { 0 };
+        let block_bytes = if limit_bytes > 0 { platform::block_bytes_max() } else { None };
+        let spare_bytes =
+            self.headroom.measure(Figures::new(limit_bytes, resident_bytes, groups).with_block_bytes(block_bytes));
+        self.books
+            .lock()
+            .accounts
+            .values()
+            .for_each(|(account, _)| account.state.keyspace.set_spare_bytes(spare_bytes));
+    }
+
+    /// What the group's nodes can take before they reach their own limits.
+    pub(crate) fn room(&self, group: GroupId) -> Room {
+        let books = self.books.lock();
+        self.headroom.room(group, |held| Some(books.accounts.get(&held)?.0.bytes()))
     }
 
     /// This node's limit; 0 is none.
@@ -134,6 +183,7 @@ impl MemoryAccounts {
         let account = Arc::new(Account { state, leads, is_replaying, wanted_bytes, coldness, pressed });
         self.books.lock().accounts.insert(group, (account.clone(), turnover));
         self.refresh();
+        self.measure();
         account
     }
 
@@ -219,6 +269,12 @@ impl MemoryAccounts {
         books.peers.insert(peer, (Instant::now(), report.node));
         drop(books);
         self.refresh();
+    }
+}
+
+impl Account {
+    fn bytes(&self) -> u64 {
+        self.state.keyspace.bytes()
     }
 }
 

@@ -25,6 +25,7 @@ use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Change, Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Protocol, Reply};
+use crate::raft::headroom::Fitting;
 use crate::raft::proposal::chunk::{Chunk, Item};
 use crate::raft::proposal::cue::{Action, Cue};
 use crate::raft::proposal::watches::Watches;
@@ -53,6 +54,9 @@ pub struct Evaluation<'a> {
     blocked: &'a [KeySlot],
     is_abandoned: &'a AtomicBool,
     allowance: Allowance,
+    fitting: &'a mut Fitting,
+    /// The last write was not run, because the nodes may lack the memory for it.
+    has_refused: bool,
     /// The writes so far.
     chunk: Chunk,
     /// The number and the bytes of the ops that belong to finished requests.
@@ -94,6 +98,7 @@ pub struct Lent<'a> {
     /// Set when the result is no longer wanted.
     pub is_abandoned: &'a AtomicBool,
     pub allowance: Allowance,
+    pub(crate) fitting: &'a mut Fitting,
     /// The evaluation runs on the group's worker.
     pub is_brief: bool,
 }
@@ -119,7 +124,7 @@ impl<'a> Evaluation<'a> {
     pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
-        let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, is_brief } = lent;
+        let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, fitting, is_brief } = lent;
         scratch.begin_entry(entry.seq);
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {
@@ -134,6 +139,8 @@ impl<'a> Evaluation<'a> {
             blocked,
             is_abandoned,
             allowance,
+            fitting,
+            has_refused: false,
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,
@@ -223,6 +230,11 @@ impl<'a> Evaluation<'a> {
     /// Whether the writes so far have used up the memory that the limit leaves them.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.growth_bytes() > self.allowance.request_bytes
+    }
+
+    /// After an error of [`Self::run`]: whether the request must be answered with OOM instead of being sent again.
+    pub(crate) fn take_refusal(&mut self) -> bool {
+        std::mem::take(&mut self.has_refused)
     }
 
     /// Whether the current chunk may have written to this key.
@@ -439,6 +451,12 @@ impl<'a> Evaluation<'a> {
                 self.begin_long_work()?;
             }
         }
+        if let Err(error) = self.fit_write(start) {
+            // The op has not run, so the scratch copy is not spoiled by it.
+            self.chunk.ops.truncate(start);
+            self.chunk.op_count = number;
+            return Err(error);
+        }
         let op = op::decode(&mut Bytes::copy_from_slice(&self.chunk.ops[start..]));
         let mark = reply.len();
         let found_nothing = self.apply(&op.ok().flatten().expect("it was just encoded"), number, reply);
@@ -518,6 +536,19 @@ impl<'a> Evaluation<'a> {
             }
         }
         Ok(())
+    }
+
+    /// § Checks the memory for the op at `start` before it runs on the scratch copy. Only an evaluation on another
+    /// thread may go beyond the group's share, since the proposer then makes a claim.
+    fn fit_write(&mut self, start: usize) -> Result<(), NotOwned> {
+        let op = Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded");
+        self.fitting.limit_kept(self.scratch.growth_bytes());
+        if self.fitting.try_add_next(op, self.scratch.keyspace()) {
+            return Ok(());
+        }
+        self.has_overrun |= self.is_brief;
+        self.has_refused = !self.is_brief && !self.fitting.try_add_measured(op, self.scratch.keyspace());
+        if self.has_overrun || self.has_refused { Err(NotOwned) } else { Ok(()) }
     }
 
     /// The position of op `number`. The entry's log index is not known yet, so its sequence number stands in: the

@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::command::{Effects, Peak};
+use crate::raft::headroom::{Claim, Fitting};
+
 /// The commit time is a moving average, in which the newest entry has a weight of one over this.
 const SMOOTHING: u32 = 8;
 
@@ -41,6 +44,15 @@ pub struct InFlight {
     pub evaluated_bytes: usize,
     /// The entry holds an attempt of a blocked client.
     pub has_attempts: bool,
+    pub(crate) load: Option<Load>,
+}
+
+/// What an entry may do to the memory of its replicas; see `raft/group/fitting.rs`.
+#[derive(Debug)]
+pub(crate) struct Load {
+    pub peak: Peak,
+    pub effects: Arc<Effects>,
+    _claim: Option<Claim>,
 }
 
 /// An entry's place in the window, which is freed on drop.
@@ -48,6 +60,12 @@ pub struct InFlight {
 pub struct Place {
     window: Arc<Window>,
     seq: u64,
+}
+
+impl Load {
+    pub fn new(fitting: Fitting, claim: Option<Claim>) -> Self {
+        Self { peak: fitting.peak, effects: Arc::new(fitting.forecast.into_effects()), _claim: claim }
+    }
 }
 
 impl Window {

@@ -29,6 +29,7 @@ pub use cue::Cue;
 pub use cycle::Cycle;
 pub use evaluation::{Allowance, Evaluation, Lent};
 pub use group_commit::Cohorts;
+pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions, reroute};

@@ -20,6 +20,7 @@
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
 //! | memory use and access hints, for eviction | `memory_reports` |
+//! | the memory that the nodes have left | `headroom_polls` |
 //!
 //! # Tasks
 //!
@@ -39,6 +40,7 @@
 //! | `key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `stalls` | a timer | notices replicas that make no progress |
 //! | `rollback` | a timer | tells nodes that they have lost entries |
+//! | `headroom_polls` | a timer, a claim | measures this node's memory, and asks the peers for theirs |
 //! | `memory_reports` | a timer, memory pressure | sends memory use and access hints |
 //! | `recovery` | the start | on a restarted node in memory, has the lost replicas replaced |
 //! | `proxies/routing` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
@@ -55,6 +57,7 @@ mod gauges;
 mod group_count;
 mod hand_over;
 mod handle;
+mod headroom_polls;
 mod key_rollout;
 mod libraries;
 mod members;
@@ -85,6 +88,7 @@ pub use cluster_config::{ConfigureError, follow_config};
 pub use coordinator::{Coordinator, Start};
 pub(crate) use following::{FollowChange, FollowError};
 pub use handle::{Replication, Route};
+pub(crate) use headroom_polls::watch_headroom;
 pub use libraries::LibraryFailure;
 pub use members::join_other;
 pub use membership_discovery::watch_membership;

@@ -116,6 +116,7 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::Survey => encode(&replication.replica_reports()),
         Ask::Config => encode(&replication.answer_config(body).await),
         Ask::Memory => encode(&replication.memory()),
+        Ask::Headroom => encode(&replication.answer_headroom(body)),
         Ask::History => encode(&*replication.space().history_seconds.lock()),
         Ask::LedGroups => replication.encoded_led_groups().await,
         Ask::Move => replication.answer_move(body).await,

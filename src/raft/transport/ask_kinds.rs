@@ -80,4 +80,6 @@ ask_kinds! {
     ChangeFollowing = 70, level 3;
     /// Report the state of the link to the followed Redis. The body is empty.
     FollowStatus = 71, level 3;
+    /// Note the sender's claims, and report how much memory the receiver has left; see `headroom_polls.rs`.
+    Headroom = 90, level 4;
 }

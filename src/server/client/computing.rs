@@ -1,9 +1,11 @@
 //! Builds a client's long replies away from the async workers.
 
+use std::sync::Arc;
+
 use crate::protocol::Reply;
 use crate::raft;
 use crate::server::client::session::Session;
-use crate::server::state::{Buffer, Shared};
+use crate::server::state::{Buffer, Meter, Shared};
 
 /// Builds a reply on another thread, once the node has room for replies.
 ///
@@ -22,8 +24,10 @@ pub async fn compute_reply(
         }
     };
     let work = move || {
+        reply.set_meter(Some(Arc::new(Meter::new(client.clone()))));
         write(&mut reply);
         client.account.add(Buffer::Replies, reply.total_len());
+        reply.set_meter(None);
         drop(permit);
         reply
     };

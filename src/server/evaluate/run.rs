@@ -318,7 +318,9 @@ impl Running<'_, '_> {
             return Err(Interruption::Refused(WireError::OutOfMemory));
         }
         let first_op = evaluation.op_count();
-        evaluation.run(target, args, (self.database, self.caller.marking), reply)?;
+        evaluation.run(target, args, (self.database, self.caller.marking), reply).map_err(|error| {
+            if evaluation.take_refusal() { Interruption::Refused(WireError::NoMemoryLeft) } else { error.into() }
+        })?;
         if let Some(cueing) = self.cueing {
             cueing.cues(target.row, args, self.database).for_each(|cue| evaluation.add_cue(first_op, cue));
         }

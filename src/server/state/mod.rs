@@ -39,7 +39,7 @@ mod tracker;
 mod users;
 mod watched_keys;
 
-pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
+pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, Meter};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub(crate) use departures::Departure;
 pub use feeds::{

@@ -21,6 +21,8 @@ use crate::server::{publish, reset_libraries};
 use crate::transfer::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Finding out whether writes fit can take as long as applying them.
+const MEASURING_PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Applier<'a> {
     link: &'a Link,
@@ -124,7 +126,7 @@ impl<'a> Applier<'a> {
     /// `point` is `None` within a snapshot.
     fn propose(&mut self, writes: &mut Writes, point: Option<ResumePoint>) -> Result<(), LinkError> {
         self.settle()?;
-        self.await_room(writes.ops.len() as u64)?;
+        self.await_room(&writes.ops)?;
         if !writes.library_steps.is_empty() {
             self.change_libraries(std::mem::take(&mut writes.library_steps))?;
         }
@@ -166,14 +168,17 @@ impl<'a> Applier<'a> {
     }
 
     /// § Nothing may be evicted or refused, so the stream waits in the spool while memory or a disk is full.
-    fn await_room(&self, bytes: u64) -> Result<(), LinkError> {
+    fn await_room(&self, ops: &[u8]) -> Result<(), LinkError> {
         let replication = &self.link.shared.replication;
         loop {
             let memory = replication.memory();
             if (1..memory.used_bytes).contains(&memory.max_bytes) {
                 self.link.report_trouble("the source's data exceeds maxmemory; raise that with CONFIG SET");
-            } else if self.link.group.refuses_writes() || !replication.space().fits(bytes) {
+            } else if self.link.group.refuses_writes() || !replication.space().fits(ops.len() as u64) {
                 self.link.report_trouble("the cluster is short of disk space");
+            } else if !self.link.group.has_memory_for(ops) {
+                self.link.report_trouble("the source's next writes may need more memory than a node has left");
+                self.link.pause(MEASURING_PAUSE)?;
             } else {
                 self.link.report(|status| status.trouble = None);
                 return Ok(());

@@ -3,12 +3,13 @@
 use crate::command::errors::WireError;
 use crate::command::families::bitmap::field::{Field, Overflow};
 use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{Access, Db, DbMut, commands};
+use crate::command::spec::{Access, Db, DbMut, Peak, Sizing, commands};
 use crate::keyspace::{Event, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [Bitmap]
-    "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield);
+    "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield)
+        by_keys(bitfield_peak);
     "bitfield_ro" -2 [Readonly Fast] key(1, Read) read(bitfield_ro);
 }
 
@@ -123,4 +124,12 @@ fn written_offsets(steps: &[Step]) -> impl Iterator<Item = usize> {
 fn reply_fields(steps: &[Step], string: Option<Value<'_>>, reply: &mut Reply) {
     reply.array(steps.len());
     steps.iter().for_each(|step| reply.integer(step.field.get(string.as_ref())));
+}
+
+fn bitfield_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, steps) = (args.next()?, parse_steps(args).ok()?);
+    let mut offsets: Vec<usize> = written_offsets(&steps).collect();
+    offsets.sort_unstable();
+    let end = offsets.last().map_or(0, |last| *last as u64 + 1);
+    Some(sizing.edit_string(key, end, &offsets, 0).and_working(2 * (steps.len() * size_of::<Step>()) as u64))
 }

@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, Expiry, commands};
+use crate::command::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
 use crate::keyspace::{SharedValue, Value};
 use crate::protocol::Reply;
 
 commands! { [Bitmap]
-    "bitop" -4 [Write DenyOom] key(2, Replace) keys(3, -1, 1, Read) long_write(32, bitop);
+    "bitop" -4 [Write DenyOom] key(2, Replace) keys(3, -1, 1, Read) long_write(32, bitop) by_keys(bitop_peak);
 }
 
 /// The most that one BITOP reads. Every replica does this work, again when it replays its log, and the group's other
@@ -119,4 +119,11 @@ impl Operation {
             result.fill(0);
         }
     }
+}
+
+fn bitop_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (operation, destination) = (args.next()?, args.next()?);
+    let bytes = args.map(|key| sizing.size(key).bytes).max()?;
+    sizing.replace(destination, Size { bytes, len: 0 });
+    Some(Peak::keeping(bytes).and_working(if operation.eq_ignore_ascii_case(b"one") { bytes } else { 0 }))
 }

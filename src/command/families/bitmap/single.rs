@@ -3,12 +3,12 @@
 use crate::command::errors::WireError;
 use crate::command::families::bitmap::field::Field;
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, commands};
+use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
 use crate::keyspace::Event;
 use crate::protocol::Reply;
 
 commands! { [Bitmap]
-    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit);
+    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_peak);
     "getbit" 3 [Readonly Fast] key(1, Read) read(getbit);
 }
 
@@ -27,4 +27,9 @@ fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
     reply.integer(bit.get(db.string(key)?.as_ref()));
     Ok(())
+}
+
+fn setbit_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, bit) = (args.next()?, u32::try_from(args.integer().ok()?).ok()?);
+    Some(sizing.edit_string(key, u64::from(bit / 8) + 1, &[bit as usize / 8], 1))
 }

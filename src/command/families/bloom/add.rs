@@ -5,27 +5,29 @@ use std::ops::RangeInclusive;
 use super::read::lookup_bytes;
 use crate::command::errors::{BloomError, WireError};
 use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{DbMut, commands};
+use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::bloom::{BloomFilter, Growth, Refusal};
+use crate::keyspace::types::bloom::{BloomFilter, Growth, HASH_COUNT_MAX, PAGE_BYTES, Refusal};
 use crate::protocol::Reply;
 
 commands! { [Bloom]
-    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve);
-    "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add);
-    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) write(342, bf_madd);
-    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) write(343, bf_insert);
+    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_peak);
+    "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add) by_keys(add_peak);
+    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) write(342, bf_madd) by_keys(add_peak);
+    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) write(343, bf_insert) by_keys(insert_peak);
 }
 
 /// § Redis's defaults. They are no settings here, because replicas must agree on them.
-const DEFAULTS: Sizing = Sizing { capacity: 100, error_rate: 0.01, expansion: 2 };
+const DEFAULTS: Dimensions = Dimensions { capacity: 100, error_rate: 0.01, expansion: 2 };
 const CAPACITIES: RangeInclusive<u32> = 1..=1 << 30;
 const EXPANSIONS: RangeInclusive<u32> = 0..=32768;
 /// As in Redis, a higher rate is lowered to this.
 const ERROR_RATE_MAX: f64 = 0.25;
+/// A page with its number, in a leaf that may be a third empty.
+pub(super) const STORED_PAGE_BYTES: u64 = (PAGE_BYTES as u64 + 16) * 3 / 2;
 
 #[derive(Debug, Clone, Copy)]
-struct Sizing {
+struct Dimensions {
     capacity: u32,
     error_rate: f64,
     /// 0 if the filter does not scale.
@@ -36,9 +38,9 @@ struct Sizing {
 ///
 /// A filter takes its memory only as bits are set, but one BF.MADD or DUMP can then need nearly all of it.
 pub(crate) fn reserved_bytes(command: &str, mut args: Argv<'_>) -> Option<usize> {
-    let Sizing { capacity, error_rate, expansion } = match command {
-        "bf.reserve" => Sizing::parse_reserve(args).ok()?,
-        "bf.insert" => Sizing::parse_insert(&mut args).ok()??,
+    let Dimensions { capacity, error_rate, expansion } = match command {
+        "bf.reserve" => Dimensions::parse_reserve(args).ok()?,
+        "bf.insert" => Dimensions::parse_insert(&mut args).ok()??,
         _ if args.integer().ok()? == 1 => return BloomFilter::announced_bytes(args.next()?),
         _ => return None,
     };
@@ -46,11 +48,11 @@ pub(crate) fn reserved_bytes(command: &str, mut args: Argv<'_>) -> Option<usize>
 }
 
 fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sizing) = (args.word()?, Sizing::parse_reserve(args)?);
+    let (key, dimensions) = (args.word()?, Dimensions::parse_reserve(args)?);
     if db.get::<BloomFilter>(key)?.is_some() {
         return Err(BloomError::Exists.into());
     }
-    db.update(key, |filter| sizing.create(filter))?;
+    db.update(key, |filter| dimensions.create(filter))?;
     db.notify(Event::Silent, key);
     reply.ok();
     Ok(())
@@ -69,24 +71,24 @@ fn bf_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn bf_insert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sizing) = (args.word()?, Sizing::parse_insert(&mut args)?);
-    if sizing.is_none() && db.get::<BloomFilter>(key)?.is_none() {
+    let (key, dimensions) = (args.word()?, Dimensions::parse_insert(&mut args)?);
+    if dimensions.is_none() && db.get::<BloomFilter>(key)?.is_none() {
         return Err(BloomError::NotFound.into());
     }
-    add_all(key, args, sizing.unwrap_or(DEFAULTS), db, reply)
+    add_all(key, args, dimensions.unwrap_or(DEFAULTS), db, reply)
 }
 
 /// The reply ends with an error at the first item that does not fit. The items before it stay.
 fn add_all(
     key: &[u8],
     mut items: Argv<'_>,
-    sizing: Sizing,
+    dimensions: Dimensions,
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
     let (work_bytes, mut answers) = (lookup_bytes(db.get(key)?.as_ref(), items.len())?, Vec::new());
     let add = |filter: &mut BloomFilter| {
-        sizing.create(filter)?;
+        dimensions.create(filter)?;
         Ok(items.try_for_each(|item| filter.add(item).map(|is_new| answers.push(is_new))).err())
     };
     let refusal = db.update_long(key, |_| work_bytes, add)?;
@@ -99,7 +101,43 @@ fn add_all(
     Ok(())
 }
 
-impl Sizing {
+fn reserve_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    sizing.replace(args.next()?, Size::default());
+    Some(Peak::default())
+}
+
+fn add_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    Some(items_peak(args.next()?, args.len() as u64, DEFAULTS, sizing))
+}
+
+fn insert_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, dimensions) = (args.next()?, Dimensions::parse_insert(&mut args).ok()?);
+    let peak = items_peak(key, args.len() as u64, dimensions.unwrap_or(DEFAULTS), sizing);
+    if sizing.collection::<BloomFilter>(key).is_none() {
+        sizing.replace(key, Size::default());
+    }
+    Some(peak)
+}
+
+/// Each bit of each item may be the first in its page. The stored filter may have expired or been deleted by then, and
+/// the items then go into a new one with these dimensions.
+fn items_peak(key: &[u8], item_count: u64, dimensions: Dimensions, sizing: &mut Sizing<'_>) -> Peak {
+    let (noted, growth) = (sizing.noted(key), Growth::new(dimensions.expansion));
+    let page_count = if noted.is_replaced {
+        item_count * u64::from(HASH_COUNT_MAX)
+    } else {
+        let (first, all_count) =
+            (growth.first_layer(dimensions.capacity.into(), dimensions.error_rate), noted.added.len + item_count);
+        let in_stored = sizing.collection::<BloomFilter>(key).map_or(0, |filter| filter.new_pages_max(all_count));
+        // The ops ahead have counted the pages of their own items.
+        let all_pages = in_stored.max(BloomFilter::pages_max(first, growth, 0, all_count));
+        all_pages.saturating_sub(noted.added.bytes / STORED_PAGE_BYTES)
+    };
+    sizing.grow(key, Size { bytes: page_count * STORED_PAGE_BYTES, len: item_count });
+    Peak::keeping(page_count * STORED_PAGE_BYTES)
+}
+
+impl Dimensions {
     fn parse_reserve(mut args: Argv<'_>) -> Result<Self, WireError> {
         let error_rate = error_rate_of(args.word()?)?;
         let capacity = bounded("capacity", args.word()?, CAPACITIES)?;
@@ -124,15 +162,16 @@ impl Sizing {
     /// Leaves the items in `args`. `None` for NOCREATE.
     fn parse_insert(args: &mut Argv<'_>) -> Result<Option<Self>, WireError> {
         const ARITY: WireError = WireError::WrongArity("bf.insert");
-        let (mut sizing, mut creates, mut scales) = (DEFAULTS, true, true);
+        let (mut dimensions, mut creates, mut scales) = (DEFAULTS, true, true);
         loop {
             let keyword = args.keyword().filter(|_| !Argv::is_empty(args)).ok_or(ARITY)?;
             let integer = |name, word, range| bounded(name, word, range).or(Err(BloomError::InsertOption(name)));
             match keyword.as_bytes() {
-                b"capacity" => sizing.capacity = integer("capacity", args.word()?, CAPACITIES)?,
-                b"expansion" => sizing.expansion = integer("expansion", args.word()?, EXPANSIONS)?,
+                b"capacity" => dimensions.capacity = integer("capacity", args.word()?, CAPACITIES)?,
+                b"expansion" => dimensions.expansion = integer("expansion", args.word()?, EXPANSIONS)?,
                 b"error" => {
-                    sizing.error_rate = error_rate_of(args.word()?).or(Err(BloomError::InsertOption("error rate")))?
+                    dimensions.error_rate =
+                        error_rate_of(args.word()?).or(Err(BloomError::InsertOption("error rate")))?
                 }
                 b"nocreate" => creates = false,
                 b"nonscaling" => scales = false,
@@ -140,7 +179,7 @@ impl Sizing {
                 _ => return Err(BloomError::UnknownOption.into()),
             }
         }
-        Ok(creates.then_some(if scales { sizing } else { Self { expansion: 0, ..sizing } }))
+        Ok(creates.then_some(if scales { dimensions } else { Self { expansion: 0, ..dimensions } }))
     }
 
     /// Leaves a filter that exists as it is.

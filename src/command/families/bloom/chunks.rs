@@ -5,16 +5,17 @@
 
 use std::ops::Range;
 
+use super::add::STORED_PAGE_BYTES;
 use crate::command::errors::{BloomError, WireError};
 use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, commands};
+use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::bloom::{BloomFilter, PAGE_BYTES};
 use crate::protocol::Reply;
 
 commands! { [Bloom]
     "bf.scandump"  3 [Readonly]      key(1, Read) read(bf_scandump);
-    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk);
+    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_peak);
 }
 
 /// Loading a chunk of this size hardly delays its group's other writes.
@@ -55,6 +56,13 @@ fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
     db.notify(Event::Silent, key);
     reply.ok();
     Ok(())
+}
+
+fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, chunk) = (args.next()?, args.nth(1)?);
+    let bytes = (chunk.len() / PAGE_BYTES + 2) as u64 * STORED_PAGE_BYTES;
+    sizing.replace(key, Size { bytes, len: 0 });
+    Some(Peak::keeping(bytes))
 }
 
 /// The layer that the cursor points into, and the bytes of its bitmap from there on.

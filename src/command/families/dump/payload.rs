@@ -5,16 +5,16 @@ use std::time::Duration;
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, integer_argument};
-use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
+use crate::command::spec::{Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, commands, reply_or_error};
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::list::List;
-use crate::keyspace::{AnyValue, Collection, Entry, Event, MemberHasher, ValueType};
+use crate::keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
-use crate::rdb::{self, DumpError, Input, Version, check_trailer, stated_version, with_trailer};
+use crate::rdb::{self, DumpError, Footprint, Input, Version, check_trailer, stated_version, with_trailer};
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) read(dump);
-    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore);
+    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_peak);
 }
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
@@ -26,8 +26,8 @@ const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
-/// Three compressed bytes stand for at most 264, so a payload that announces more is malformed.
-const LZF_RATIO_MAX: u64 = 88;
+/// A longer payload is walked only off the worker.
+const WALKED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 struct Options {
@@ -100,10 +100,22 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 
 /// What the start of a payload takes once its strings are decompressed. Nothing is decoded or checked.
 pub fn restored_bytes_min(payload: &[u8]) -> u64 {
-    let mut cursor = rdb::file::Cursor::new(&payload[..payload.len().min(MEASURED_BYTES_MAX)]);
-    // This version allows every type. The count stands wherever the walk ends.
-    let _ = cursor.byte().and_then(|kind| cursor.pass_value(kind, Version::VALKEY_9));
-    cursor.expanded_bytes.min(payload.len() as u64 * LZF_RATIO_MAX)
+    rdb::expanded_bytes(&payload[..payload.len().min(MEASURED_BYTES_MAX)])
+}
+
+fn restore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, payload) = (args.next()?, args.nth(1)?);
+    let Footprint { stored_bytes, working_bytes } = match sizing.precision {
+        Precision::Quick if payload.len() > WALKED_BYTES_MAX => Footprint { stored_bytes: UNBOUNDED, working_bytes: 0 },
+        Precision::Quick => Footprint::of_outline(payload),
+        Precision::Exact { bytes_max } => {
+            let (version, hasher) = (check_trailer(payload).ok()?.1, MemberHasher::new(HashSecret([0; 4])));
+            let measured = Footprint::measure(payload, version.nearest_known(), bytes_max, hasher);
+            measured.unwrap_or_else(|| Footprint::of_outline(payload))
+        }
+    };
+    sizing.replace(key, Size { bytes: stored_bytes, len: stored_bytes / 4 });
+    Some(Peak::keeping(stored_bytes).and_working(working_bytes))
 }
 
 impl Options {

@@ -7,8 +7,10 @@ use crate::command::spec::{Apply, DamagedBody, Db, DbMut, OpReader, OpWriter, co
 use crate::protocol::{Args, Reply};
 
 commands! { [Keyspace]
-    "del"      -2 [Write]         keys(1, -1, 1, Delete) tips(Split Sum) planned(DEL, plan_del, apply_del) joint(41, del);
-    "unlink"   -2 [Write Fast]    keys(1, -1, 1, Delete) tips(Split Sum) planned(UNLINK, plan_del, apply_del) joint(42, del);
+    "del"      -2 [Write]         keys(1, -1, 1, Delete) tips(Split Sum) planned(DEL, plan_del, apply_del) joint(41, del)
+        by_request(0, 1);
+    "unlink"   -2 [Write Fast]    keys(1, -1, 1, Delete) tips(Split Sum) planned(UNLINK, plan_del, apply_del) joint(42, del)
+        by_request(0, 1);
     "exists"   -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(exists);
     "touch"    -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(touch);
     "type"      2 [Readonly Fast] key(1, Peek) read(type_of);

@@ -7,17 +7,21 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{
-    Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, commands, plan_arguments, refuse,
+    Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
 };
 use crate::keyspace::{AnyValue, Entry, Event};
 use crate::protocol::{Args, Reply};
+use crate::slot::KEY_SLOT_COUNT;
 
 commands! { [Keyspace]
-    "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename);
-    "renamenx" 3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx) joint(44, renamenx);
-    "copy"    -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy) joint(45, copy);
-    "move"     3 [Write Fast]    key(1, Update) write(46, move_key);
-    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb);
+    "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename)
+        by_keys(rename_peak);
+    "renamenx" 3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx) joint(44, renamenx)
+        by_keys(rename_peak);
+    "copy"    -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy) joint(45, copy)
+        by_keys(copy_peak);
+    "move"     3 [Write Fast]    key(1, Update) write(46, move_key) by_keys(move_peak);
+    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb) by_keys(swapdb_peak);
 }
 
 /// The op of `copy`, which a COPY to another database needs even within one bucket.
@@ -211,4 +215,32 @@ impl Moved {
         db.notify(Event::RenameFrom, source);
         db.notify(Event::RenameTo, destination);
     }
+}
+
+/// A large value moves without being copied.
+fn rename_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (source, destination) = (args.next()?, args.next()?);
+    sizing.replace(destination, sizing.size(source));
+    sizing.replace(source, Size::default());
+    Some(Peak::default())
+}
+
+fn copy_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (size, destination) = (sizing.size(args.next()?), args.next()?);
+    sizing.replace(destination, size);
+    Some(Peak { shared_bytes: size.bytes, counted_bytes: size.bytes, ..Peak::default() })
+}
+
+fn move_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let key = args.next()?;
+    sizing.replace(key, sizing.size(key));
+    Some(Peak::default())
+}
+
+/// Each bucket that has keys may get a table for the other database.
+fn swapdb_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    const DATABASE_BYTES: u64 = 512;
+    args.next()?;
+    sizing.replace_all();
+    Some(Peak::keeping(2 * KEY_SLOT_COUNT as u64 * DATABASE_BYTES))
 }

@@ -11,7 +11,7 @@ use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::Reply;
 
 commands! { [Geo]
-    "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd);
+    "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd) by_request(2, 2);
     "geopos" -2 [Readonly] key(1, Read) read(geopos);
     "geohash" -2 [Readonly] key(1, Read) read(geohash);
     "geodist" -4 [Readonly] key(1, Read) read(geodist);

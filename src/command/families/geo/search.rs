@@ -8,24 +8,25 @@ use crate::command::errors::{GeoError, WireError};
 use crate::command::families::geo::point::Point;
 use crate::command::families::geo::polygon::Polygon;
 use crate::command::families::geo::query::{Center, Form, Order, Query, destination_index};
-use crate::command::families::zset::store_members;
+use crate::command::families::zset::{selection_peak, store_members};
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, KeyFind, commands};
+use crate::command::spec::{Db, DbMut, KeyFind, Peak, Sizing, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::{Args, Reply};
 
 commands! { [Geo]
     "geosearch" -7 [Readonly] key(1, Read) read(geosearch);
-    "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore);
+    "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore)
+        by_keys(geosearchstore_peak);
     "georadius" -6 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 6, ONE_KEY, Replace, accept) found_by(destination::<6, false>)
         keyword_keys("STOREDIST", 6, ONE_KEY, Replace, accept) found_by(destination::<6, true>)
-        long_write(272, georadius);
+        long_write(272, georadius) by_keys(georadius_peak);
     "georadiusbymember" -5 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 5, ONE_KEY, Replace, accept) found_by(destination::<5, false>)
         keyword_keys("STOREDIST", 5, ONE_KEY, Replace, accept) found_by(destination::<5, true>)
-        long_write(273, georadiusbymember);
+        long_write(273, georadiusbymember) by_keys(georadiusbymember_peak);
     "georadius_ro" -6 [Readonly] key(1, Read) read(georadius_ro);
     "georadiusbymember_ro" -5 [Readonly] key(1, Read) read(georadiusbymember_ro);
 }
@@ -140,6 +141,38 @@ pub fn found_bytes(name: &str, args: &Args<'_>, source: &SortedSet) -> Option<us
     let count = Search::new(&query, source).ok()?.candidate_count();
     // A sorted set stores each member twice.
     Some(source.work_bytes(2 * count.min(query.count.unwrap_or(count))))
+}
+
+fn geosearchstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    write_peak(args, Form::SearchStore, sizing)
+}
+
+fn georadius_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    write_peak(args, Form::Radius(Center::Point), sizing)
+}
+
+fn georadiusbymember_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    write_peak(args, Form::Radius(Center::Member), sizing)
+}
+
+fn write_peak(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let first_key = if form == Form::SearchStore { args.next() } else { None };
+    let source = args.next()?;
+    let (zset, pending) = (sizing.collection::<SortedSet>(source), sizing.pending(source));
+    // If an op ahead may add the member at the center, any member may be found.
+    let found = Query::parse(args.clone(), form, zset.as_ref()).ok().filter(|_| !pending.is_replaced);
+    let query = Query::parse(args, form, None).ok()?;
+    let candidates = match (&found, &zset) {
+        (Some(query), Some(zset)) => Search::new(query, zset).ok()?.candidates,
+        (_, _) => std::iter::once(0..zset.as_ref().map_or(0, SortedSet::len)).collect(),
+    };
+    let (count_max, candidate_count) =
+        (query.count.unwrap_or(usize::MAX), candidates.iter().map(Range::len).sum::<usize>());
+    let stored =
+        first_key.or(query.destination).map(|key| selection_peak((key, source), &candidates, count_max, sizing));
+    // The list of places may have doubled, and sorting it takes a second list.
+    let place_bytes = 3 * size_of::<Place<'_>>() as u64;
+    Some(stored.unwrap_or_default().and_working((candidate_count as u64 + pending.added.len) * place_bytes))
 }
 
 fn reply_places(places: &[Place<'_>], query: &Query<'_>, reply: &mut Reply) {

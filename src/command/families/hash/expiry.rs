@@ -11,11 +11,11 @@ use crate::protocol::Reply;
 
 // Changing an expiry copies the field's value, so a write is long if it names more than a few fields.
 commands! { [Hash]
-    "hexpire"      -6 [Write DenyOom Fast] key(1, Edit) counted_write(106, hexpire, 12);
-    "hpexpire"     -6 [Write DenyOom Fast] key(1, Edit) counted_write(107, hpexpire, 12);
-    "hexpireat"    -6 [Write DenyOom Fast] key(1, Edit) counted_write(108, hexpireat, 12);
-    "hpexpireat"   -6 [Write DenyOom Fast] key(1, Edit) counted_write(109, hpexpireat, 12);
-    "hpersist"     -5 [Write Fast]         key(1, Edit) counted_write(110, hpersist, 12);
+    "hexpire"      -6 [Write DenyOom Fast] key(1, Edit) counted_write(106, hexpire, 12) by_element();
+    "hpexpire"     -6 [Write DenyOom Fast] key(1, Edit) counted_write(107, hpexpire, 12) by_element();
+    "hexpireat"    -6 [Write DenyOom Fast] key(1, Edit) counted_write(108, hexpireat, 12) by_element();
+    "hpexpireat"   -6 [Write DenyOom Fast] key(1, Edit) counted_write(109, hpexpireat, 12) by_element();
+    "hpersist"     -5 [Write Fast]         key(1, Edit) counted_write(110, hpersist, 12) by_element();
     "httl"         -5 [Readonly Fast]      key(1, Read) read(httl);
     "hpttl"        -5 [Readonly Fast]      key(1, Read) read(hpttl);
     "hexpiretime"  -5 [Readonly Fast]      key(1, Read) read(hexpiretime);

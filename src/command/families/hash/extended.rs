@@ -13,9 +13,9 @@ use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 
 commands! { [Hash]
-    "hgetdel" -5 [Write Fast]         key(1, Take)   counted_write(111, hgetdel, 12);
-    "hgetex"  -5 [Write Fast]         key(1, Update) counted_write(112, hgetex, 12);
-    "hsetex"  -6 [Write DenyOom Fast] key(1, Edit)   write(113, hsetex);
+    "hgetdel" -5 [Write Fast]         key(1, Take)   counted_write(111, hgetdel, 12) by_request(0, 1);
+    "hgetex"  -5 [Write Fast]         key(1, Update) counted_write(112, hgetex, 12) by_element();
+    "hsetex"  -6 [Write DenyOom Fast] key(1, Edit)   write(113, hsetex) by_request(1, 2);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

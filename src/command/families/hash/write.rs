@@ -10,12 +10,12 @@ use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::Reply;
 
 commands! { [Hash]
-    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset);
-    "hmset"       -4 [Write DenyOom Fast] key(1, Edit)   write(101, hmset);
-    "hsetnx"       4 [Write DenyOom Fast] key(1, Grow)   write(102, hsetnx);
-    "hdel"        -3 [Write Fast]         key(1, Shrink) write(103, hdel);
-    "hincrby"      4 [Write DenyOom Fast] key(1, Update) write(104, hincrby);
-    "hincrbyfloat" 4 [Write DenyOom Fast] key(1, Update) write(105, hincrbyfloat);
+    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2);
+    "hmset"       -4 [Write DenyOom Fast] key(1, Edit)   write(101, hmset) by_request(1, 2);
+    "hsetnx"       4 [Write DenyOom Fast] key(1, Grow)   write(102, hsetnx) by_request(1, 2);
+    "hdel"        -3 [Write Fast]         key(1, Shrink) write(103, hdel) by_request(0, 1);
+    "hincrby"      4 [Write DenyOom Fast] key(1, Update) write(104, hincrby) by_request(1, 2);
+    "hincrbyfloat" 4 [Write DenyOom Fast] key(1, Update) write(105, hincrbyfloat) by_request(1, 2);
 }
 
 /// The fields in a list of alternating names and values.

@@ -9,7 +9,7 @@ use crate::keyspace::{Event, Value};
 use crate::protocol::{Reply, byte_char};
 
 commands! { [HyperLogLog]
-    "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug);
+    "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug) by_request(1, 1);
 }
 
 /// An error repeats at most this much of an unknown word.

@@ -17,9 +17,9 @@ use crate::keyspace::{Event, Value};
 use crate::protocol::Reply;
 
 commands! { [HyperLogLog]
-    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd);
+    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_request(1, 1);
     "pfcount" -2 [Readonly] keys(1, -1, 1, Read) read(pfcount);
-    "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge);
+    "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge) by_request(0, 1);
 }
 
 /// PFADD edits the sketch for each of so many elements. With more elements it is quicker to decode the sketch once.

@@ -73,7 +73,11 @@ fn json_mget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<Vec<u8>>, JsonError> {
     let (found, mut text) = (select(&path.steps, root, work)?, Vec::new());
     let Some((first, others)) = found.split_first() else { return Ok((!path.is_legacy).then(|| b"[]".to_vec())) };
-    text.reserve(first.node.scanned_bytes() + 2);
+    let written = if path.is_legacy { &found[..1] } else { &found[..] };
+    let measure = |bytes_max: usize| {
+        written.iter().try_fold(1, |sum: usize, one| Some(sum + 1 + one.node.text_len(bytes_max.checked_sub(sum)?)?))
+    };
+    text.reserve_exact(work.make_room(measure)?.max(first.node.scanned_bytes() + 2));
     text.extend((!path.is_legacy).then_some(b'['));
     first.node.write(&mut |piece| work.append(piece, &mut text))?;
     if !path.is_legacy {
@@ -112,7 +116,11 @@ fn expand(
     for word in words {
         let found = select(&Path::parse(word)?.steps, root, work)?;
         reply.array(found.len());
-        found.iter().try_for_each(|found| work.measure(found.node).map(|_| format.reply(found.node, reply)))?;
+        for found in &found {
+            let bytes = work.measure(found.node)?;
+            work.make_room(|_| Some(bytes))?;
+            format.reply(found.node, reply);
+        }
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::path::Path;
+use super::peak;
 use super::plan::{Plan, commit, parse_value, stored};
 use super::select::{Match, select};
 use super::set::{plan_new_member, store_root};
@@ -15,7 +16,7 @@ use crate::keyspace::types::json::{Child, Document, Kind, Node, Text};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge);
+    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(peak::of_merge);
 }
 
 fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

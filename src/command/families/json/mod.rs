@@ -6,6 +6,7 @@
 //! | `patterns`, `automaton`, `ascii_patterns` | regular expressions |
 //! | `work` | the limit on a command's work, and moving long work out of the lock |
 //! | `plan` | checking all of a write's changes before the first is made |
+//! | `peak` | bounds of the memory of writes |
 //! | `render` | values as replies |
 //! | `get`, `inspect`, `set`, `merge`, `remove`, `scalars`, `arrays` | the commands |
 
@@ -21,6 +22,7 @@ mod merge;
 mod parser;
 mod path;
 mod patterns;
+mod peak;
 mod plan;
 mod remove;
 mod render;

@@ -77,7 +77,11 @@ pub enum Operator {
 
 impl Dialect {
     pub(super) fn of(db: &DbMut<'_, '_>) -> Self {
-        if db.require_level(4).is_ok() { Self::Current } else { Self::Level3 }
+        Self::at(db.level())
+    }
+
+    pub(super) fn at(level: u16) -> Self {
+        if level >= 4 { Self::Current } else { Self::Level3 }
     }
 }
 

@@ -4,6 +4,7 @@
 //! then makes them in place. A write whose steps depend on each other works on a clone, its *draft*, instead.
 
 use std::ops::Range;
+use std::rc::Rc;
 
 use smallvec::SmallVec;
 
@@ -25,9 +26,9 @@ pub struct Plan<'w> {
     pub changes: Changes,
 }
 
-/// Each location refers to the document as it was before any of the changes.
+/// Each location refers to the document as it was before any of the changes. Equal changes in a row share their text.
 #[derive(Debug, Default)]
-pub struct Changes(SmallVec<[(Location, Change); 1]>);
+pub struct Changes(SmallVec<[(Location, Rc<Change>); 1]>);
 
 impl<'w> Plan<'w> {
     pub fn new(document: &Document, work: &'w mut Work) -> Self {
@@ -72,7 +73,10 @@ impl<'w> Plan<'w> {
     }
 
     fn push(&mut self, location: Location, change: Change) -> Result<(), JsonError> {
-        self.work.spend(CHANGE_WORK_BYTES).map(|()| self.changes.0.push((location, change)))
+        self.work.spend(CHANGE_WORK_BYTES)?;
+        let same = self.changes.0.last().map(|(_, last)| last).filter(|last| ***last == change).cloned();
+        self.changes.0.push((location, same.unwrap_or_else(|| Rc::new(change))));
+        Ok(())
     }
 }
 

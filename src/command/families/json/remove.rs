@@ -1,6 +1,7 @@
 //! JSON.DEL and JSON.CLEAR. Their options KEEPKEY and SCALARS select what Valkey does, for replaying its writes.
 
 use super::path::{LEGACY_ROOT, Path};
+use super::peak;
 use super::plan::{change, stored};
 use super::render::reply_count;
 use super::select::{Matches, select};
@@ -12,9 +13,9 @@ use crate::keyspace::types::json::{Kind, Text};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.del"    -2 [Write] key(1, Shrink) path_write(303, json_del);
-    "json.forget" -2 [Write] key(1, Shrink) path_write(304, json_del);
-    "json.clear"  -2 [Write] key(1, Shrink) path_write(305, json_clear);
+    "json.del"    -2 [Write] key(1, Shrink) path_write(303, json_del) by_keys(peak::of_removal);
+    "json.forget" -2 [Write] key(1, Shrink) path_write(304, json_del) by_keys(peak::of_removal);
+    "json.clear"  -2 [Write] key(1, Shrink) path_write(305, json_clear) by_keys(peak::of_removal);
 }
 
 fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

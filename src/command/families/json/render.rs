@@ -69,7 +69,27 @@ impl Spacing<'_> {
         if *self == Self::default() {
             return Ok(text);
         }
-        let (mut rest, mut out, mut depth) = (&text[..], Vec::new(), 0);
+        // The text itself has been paid for.
+        work.refund(text.len());
+        let measure = |bytes_max: usize| {
+            let mut bytes = 0;
+            let counted = self.write(&text, |piece, times| {
+                bytes += piece.len() * times;
+                if bytes <= bytes_max { Ok(()) } else { Err(JsonError::TooMuchWork) }
+            });
+            counted.ok().map(|()| bytes)
+        };
+        let mut out = Vec::with_capacity(work.make_room(measure)?);
+        self.write(&text, |piece, times| {
+            let times = if piece.is_empty() { 0 } else { times };
+            (0..times).try_for_each(|_| work.append(piece, &mut out))
+        })?;
+        Ok(out)
+    }
+
+    /// Hands `sink` each piece of the result, and how often it is repeated.
+    fn write(&self, text: &[u8], mut sink: impl FnMut(&[u8], usize) -> Result<(), JsonError>) -> Result<(), JsonError> {
+        let (mut rest, mut depth) = (text, 0);
         while !rest.is_empty() {
             let token;
             (token, rest) = rest.split_at(match rest {
@@ -79,22 +99,17 @@ impl Spacing<'_> {
             });
             if matches!(token, b"]" | b"}") {
                 depth -= 1;
-                self.break_line(depth, work, &mut out)?;
+                sink(self.newline, 1).and_then(|()| sink(self.indent, depth))?;
             }
-            out.extend_from_slice(token);
+            sink(token, 1)?;
             depth += usize::from(matches!(token, b"[" | b"{"));
             match token {
-                b"[" | b"{" | b"," => self.break_line(depth, work, &mut out)?,
-                b":" => work.append(self.space, &mut out)?,
+                b"[" | b"{" | b"," => sink(self.newline, 1).and_then(|()| sink(self.indent, depth))?,
+                b":" => sink(self.space, 1)?,
                 _ => (),
             }
         }
-        Ok(out)
-    }
-
-    fn break_line(&self, depth: usize, work: &mut Work, out: &mut Vec<u8>) -> Result<(), JsonError> {
-        work.spend(depth).and_then(|()| work.append(self.newline, out))?;
-        (0..depth).try_for_each(|_| work.append(self.indent, out))
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Changing numbers, booleans and strings. Hot path.
 
 use super::path::{LEGACY_ROOT, Path};
+use super::peak;
 use super::plan::{change_each, parse_value};
 use super::render::{is_resp3, reply_count, reply_number, reply_optional, reply_results};
 use crate::command::errors::{JsonError, WireError};
@@ -11,11 +12,11 @@ use crate::keyspace::types::json::{Kind, Number, Text, quote};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.numincrby"  4 [Write]         key(1, Update) path_write(306, json_numincrby);
-    "json.nummultby"  4 [Write]         key(1, Update) path_write(307, json_nummultby);
-    "json.numpowby"   4 [Write]         key(1, Update) path_write(308, json_numpowby);
-    "json.toggle"     3 [Write]         key(1, Update) path_write(309, json_toggle);
-    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend);
+    "json.numincrby"  4 [Write]         key(1, Update) path_write(306, json_numincrby) by_keys(peak::of_scalar);
+    "json.nummultby"  4 [Write]         key(1, Update) path_write(307, json_nummultby) by_keys(peak::of_scalar);
+    "json.numpowby"   4 [Write]         key(1, Update) path_write(308, json_numpowby) by_keys(peak::of_scalar);
+    "json.toggle"     3 [Write]         key(1, Update) path_write(309, json_toggle) by_keys(peak::of_scalar);
+    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend) by_keys(peak::of_strappend);
 }
 
 struct Arithmetic {

@@ -12,7 +12,7 @@ use crate::command::parse::rank_of;
 use crate::keyspace::types::json::{Kind, Node};
 
 /// The most values that one step of a path may match.
-const MATCH_COUNT_MAX: usize = 1 << 20;
+pub(super) const MATCH_COUNT_MAX: usize = 1 << 20;
 
 /// The index of a child at each level, from the root down.
 pub type Location = SmallVec<[u32; 6]>;
@@ -86,7 +86,7 @@ impl<'a> Search<'a, '_> {
                 return Err(JsonError::PathLimit(MATCH_COUNT_MAX, "matches"));
             }
             found.push(parent.child(index, node));
-            work.spend(VISIT_BYTES * (2 + parent.location.len()))
+            work.list(VISIT_BYTES * (2 + parent.location.len()))
         };
         // As in Redis, an index before the start means the first element.
         let rank = |index: i64| {

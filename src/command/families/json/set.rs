@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::path::{Dialect, Path, Selector};
+use super::peak;
 use super::plan::{Plan, change, commit, parse_value, stored};
 use super::select::{Location, Match, select};
 use super::work::{VISIT_BYTES, Work, prepare};
@@ -14,8 +15,8 @@ use crate::keyspace::{AnyValue, Event, ValueType};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set);
-    "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset);
+    "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set) by_keys(peak::of_set);
+    "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset) by_keys(peak::of_mset);
 }
 
 #[derive(Debug, Default)]

@@ -6,20 +6,38 @@
 //! § Whether a write fails for its work is replicated behaviour. Work is therefore counted by the document's content,
 //! never by time or memory, and the charges cannot change within a feature level.
 
+use std::sync::Arc;
+
 use crate::command::errors::{JsonError, WireError};
 use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX};
 use crate::keyspace::types::json::{DOCUMENT_BYTES_MAX, Document, Node};
-use crate::protocol::Reply;
+use crate::protocol::{Reply, ReplyMeter};
 
 const WORK_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX;
 /// What looking at a value costs beside its bytes.
 pub const VISIT_BYTES: usize = 32;
+/// Ordinary indentation makes a reply, with its compact form, at most this many times as large as its document.
+const ORDINARY_REPLY_PER_BYTE: usize = 8;
 
 /// Counts in bytes that are scanned or written.
 #[derive(Debug)]
 pub struct Work {
     spent_bytes: usize,
     bytes_max: usize,
+    /// The part of the work that has put matches into lists, and the limit on it.
+    listed_bytes: usize,
+    listed_bytes_max: usize,
+    /// Set for a read that runs without its lock.
+    reply_room: Option<ReplyRoom>,
+}
+
+/// How the text of a large reply is counted before it is built.
+#[derive(Debug)]
+struct ReplyRoom {
+    meter: Option<Arc<dyn ReplyMeter>>,
+    built_bytes: usize,
+    /// The memory of the documents that are read.
+    source_bytes: usize,
 }
 
 /// How much of a document a write may touch, judged by its words alone.
@@ -35,12 +53,48 @@ pub enum Extent {
 
 impl Work {
     pub fn new(bytes_max: usize) -> Self {
-        Self { spent_bytes: 0, bytes_max }
+        Self { spent_bytes: 0, bytes_max, listed_bytes: 0, listed_bytes_max: usize::MAX, reply_room: None }
+    }
+
+    /// The full allowance, of which the lists of matches may take only a part.
+    pub(super) fn listing_at_most(bytes: u64) -> Self {
+        Self { listed_bytes_max: usize::try_from(bytes).unwrap_or(usize::MAX), ..Self::new(WORK_BYTES_MAX) }
+    }
+
+    pub(super) fn listed_bytes(&self) -> usize {
+        self.listed_bytes
+    }
+
+    /// Pays for putting a match into a list.
+    pub(super) fn list(&mut self, bytes: usize) -> Result<(), JsonError> {
+        self.listed_bytes += bytes;
+        if self.listed_bytes <= self.listed_bytes_max { self.spend(bytes) } else { Err(JsonError::TooMuchWork) }
+    }
+
+    /// Before a long read builds a text: counts it under `maxmemory-clients`, and returns its length. `measure` gets
+    /// the work that is left, and returns `None` if the text is longer. A short read builds without measuring.
+    ///
+    /// § A reply of any size gets through, unless it is above the limit only because it repeats or pads its source.
+    pub(super) fn make_room(&mut self, measure: impl FnOnce(usize) -> Option<usize>) -> Result<usize, JsonError> {
+        let Some(ReplyRoom { meter, built_bytes, source_bytes }) = &mut self.reply_room else { return Ok(0) };
+        let bytes = measure(self.bytes_max.saturating_sub(self.spent_bytes)).ok_or(JsonError::TooMuchWork)?;
+        *built_bytes += bytes;
+        if let Some(meter) = meter {
+            if *built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) {
+                return Err(JsonError::ReplyTooLarge);
+            }
+            meter.add(bytes);
+        }
+        Ok(bytes)
     }
 
     pub fn spend(&mut self, bytes: usize) -> Result<(), JsonError> {
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);
         if self.spent_bytes <= self.bytes_max { Ok(()) } else { Err(JsonError::TooMuchWork) }
+    }
+
+    pub(super) fn refund(&mut self, bytes: usize) {
+        self.spent_bytes = self.spent_bytes.saturating_sub(bytes);
     }
 
     /// Pays for reading a scalar, or for finding a child of a container.
@@ -62,10 +116,6 @@ impl Work {
 impl Extent {
     /// `words` are the command's arguments. A name with odd characters may pass for a search, which costs only speed.
     pub fn of<'a>(command: &str, mut words: impl Iterator<Item = &'a [u8]>) -> Self {
-        let may_search = |path: &[u8]| {
-            let path = &path[..path.len().min(super::PATH_BYTES_MAX)];
-            path.iter().any(|byte| matches!(byte, b'*' | b'?' | b':' | b',')) || path.windows(2).any(|two| two == b"..")
-        };
         match (command, words.nth(1).unwrap_or(b"$")) {
             (_, path) if may_search(path) => Self::Search,
             ("json.mset", _) if words.by_ref().skip(2).step_by(3).any(may_search) => Self::Search,
@@ -76,6 +126,12 @@ impl Extent {
             (_, _) => Self::Value,
         }
     }
+}
+
+/// Whether the path may match more than one value.
+pub(super) fn may_search(path: &[u8]) -> bool {
+    let path = &path[..path.len().min(super::PATH_BYTES_MAX)];
+    path.iter().any(|byte| matches!(byte, b'*' | b'?' | b':' | b',')) || path.windows(2).any(|two| two == b"..")
 }
 
 pub fn document(db: &mut Db<'_>, key: &[u8]) -> Result<Option<Document>, JsonError> {
@@ -93,7 +149,8 @@ pub fn read(
         Err(JsonError::TooMuchWork) => {
             reply.truncate(mark);
             db.work(WORK_BYTES_MAX)?;
-            Ok(answer(&mut Work::new(WORK_BYTES_MAX), reply)?)
+            let room = ReplyRoom { meter: reply.meter(), built_bytes: 0, source_bytes: db.found_bytes() };
+            Ok(answer(&mut Work { reply_room: Some(room), ..Work::new(WORK_BYTES_MAX) }, reply)?)
         }
         result => Ok(result?),
     }

@@ -9,10 +9,10 @@ use crate::keyspace::types::list::{End, List};
 use crate::protocol::Reply;
 
 commands! { [List]
-    "lmove" 5 [Write DenyOom] key(1, Take) key(2, Grow) write(154, lmove);
-    "rpoplpush" 3 [Write DenyOom] key(1, Take) key(2, Grow) write(155, rpoplpush);
-    "blmove" 6 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(156, blmove);
-    "brpoplpush" 4 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(157, brpoplpush);
+    "lmove" 5 [Write DenyOom] key(1, Take) key(2, Grow) write(154, lmove) by_element();
+    "rpoplpush" 3 [Write DenyOom] key(1, Take) key(2, Grow) write(155, rpoplpush) by_element();
+    "blmove" 6 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(156, blmove) by_element();
+    "brpoplpush" 4 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(157, brpoplpush) by_element();
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::command::errors::WireError;
 use crate::command::families::set::read::reply_members;
 use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, commands};
+use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::set::{Member, Set};
 use crate::protocol::Reply;
@@ -15,9 +15,12 @@ commands! { [Set]
     "sunion"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sunion);
     "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sdiff);
     "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) read(sintercard);
-    "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore);
-    "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore);
-    "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore);
+    "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore)
+        by_keys(sinterstore_peak);
+    "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore)
+        by_keys(sunionstore_peak);
+    "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore)
+        by_keys(sdiffstore_peak);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,4 +182,31 @@ impl Operands {
         }
         result
     }
+}
+
+fn sinterstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    store_peak(Operation::Intersection, args, sizing)
+}
+
+fn sunionstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    store_peak(Operation::Union, args, sizing)
+}
+
+fn sdiffstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    store_peak(Operation::Difference, args, sizing)
+}
+
+fn store_peak(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (destination, first) = (args.next()?, args.clone().next()?);
+    let keys: BTreeSet<_> = args.collect();
+    let members = match operation {
+        Operation::Intersection => keys.iter().map(|key| sizing.size(key)).reduce(Size::least)?,
+        Operation::Union => keys.iter().map(|key| sizing.size(key)).reduce(Size::plus)?,
+        Operation::Difference => sizing.size(first),
+    };
+    // The leaves of the sources may be fuller than those of the result.
+    let (size, copying_bytes) =
+        (Size { bytes: members.bytes * 3 / 2, ..members }, sizing.copying_bytes(keys.into_iter()));
+    sizing.replace(destination, size);
+    Some(Peak::keeping(size.bytes).and_working(copying_bytes))
 }

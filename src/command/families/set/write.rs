@@ -8,10 +8,10 @@ use crate::keyspace::{Dice, Event};
 use crate::protocol::Reply;
 
 commands! { [Set]
-    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd);
-    "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem);
-    "smove"  4 [Write Fast]         key(1, Take) key(2, Grow) write(172, smove);
-    "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1);
+    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2);
+    "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem) by_request(0, 1);
+    "smove"  4 [Write Fast]         key(1, Take) key(2, Grow) write(172, smove) by_request(1, 2);
+    "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1) by_request(0, 1);
 }
 
 fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

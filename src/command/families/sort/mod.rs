@@ -4,6 +4,7 @@
 
 mod order;
 mod pattern;
+mod peak;
 mod request;
 mod run;
 mod texts;

@@ -8,7 +8,7 @@ use crate::slot::KeySlot;
 
 /// The most bytes of keys and values that BY, and that all GETs together, look up. Patterns can ask for far more than
 /// is stored. § A constant, since replicas must agree on the outcome.
-const LOOKED_UP_BYTES_MAX: usize = 1 << 30;
+pub(super) const LOOKED_UP_BYTES_MAX: usize = 1 << 30;
 /// What each value counts towards that limit beside its bytes.
 const VALUE_OVERHEAD_BYTES: usize = 16;
 /// Finding a key takes about as long as copying this many bytes.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::command::errors::WireError;
 use crate::command::families::sort::order::{Order, Unsorted};
 use crate::command::families::sort::pattern::look_up;
+use crate::command::families::sort::peak::sort_peak;
 use crate::command::families::sort::request::{Request, Sorting, Store, check_patterns, destination_index};
 use crate::command::families::sort::texts::Texts;
 use crate::command::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View};
@@ -19,14 +20,14 @@ use crate::protocol::Reply;
 commands! { [Set SortedSet List Dangerous]
     "sort" -2 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 2, ONE_KEY, Replace, Argv::word) found_by(destination_index)
-        reach(check_patterns) long_write(280, sort);
+        reach(check_patterns) long_write(280, sort) by_keys(sort_peak);
     "sort_ro" -2 [Readonly MovableKeys] key(1, Read) reach(check_patterns) read(sort_ro);
 }
 
 const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };
 
 /// The value of the sorted key.
-enum Source {
+pub(super) enum Source {
     Missing,
     List(List),
     Set(Set),
@@ -91,7 +92,7 @@ fn reply_with(result: &Texts, reply: &mut Reply) -> Result<(), WireError> {
 }
 
 impl Source {
-    fn of(collection: Option<Collection>) -> Result<Self, WireError> {
+    pub fn of(collection: Option<Collection>) -> Result<Self, WireError> {
         let Some(collection) = collection else { return Ok(Self::Missing) };
         match collection.value_type() {
             ValueType::List => Ok(Self::List(collection.into())),
@@ -116,7 +117,7 @@ impl Source {
     }
 
     /// The ranks of the elements that the request needs: all, unless it skips sorting.
-    fn ranks(&self, request: &Request<'_>) -> Range<usize> {
+    pub fn ranks(&self, request: &Request<'_>) -> Range<usize> {
         let len = match self {
             Self::Missing => 0,
             Self::List(list) => list.len(),
@@ -147,7 +148,11 @@ impl Source {
 
     fn copy(&self, ranks: Range<usize>, from: End) -> Texts {
         let mut texts = Texts::default();
-        let mut push = |element: &[u8]| texts.push([element]);
+        self.visit(ranks, from, |element| texts.push([element]));
+        texts
+    }
+
+    pub fn visit(&self, ranks: Range<usize>, from: End, mut push: impl FnMut(&[u8])) {
         match (self, from) {
             (Self::Missing, _) => (),
             (Self::List(list), End::Left) => list.range(ranks).for_each(|item| push(&item)),
@@ -156,6 +161,5 @@ impl Source {
             (Self::SortedSet(zset), End::Left) => zset.range(ranks).for_each(|(member, _)| push(member)),
             (Self::SortedSet(zset), End::Right) => zset.range(ranks).rev().for_each(|(member, _)| push(member)),
         }
-        texts
     }
 }

@@ -12,8 +12,8 @@ use crate::keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd);
-    "xsetid" -3 [Write DenyOom Fast] key(1, Edit) write(232, xsetid);
+    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd) by_request(3, 2);
+    "xsetid" -3 [Write DenyOom Fast] key(1, Edit) write(232, xsetid) by_request(1, 1);
 }
 
 /// XADD's words between the key and the fields.

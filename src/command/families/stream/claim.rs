@@ -3,6 +3,7 @@
 use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, parse_start, reply_id};
+use crate::command::families::stream::peak::xautoclaim_peak;
 use crate::command::families::stream::pending::{DeliveryAdder, delivery_adder, no_key_or_group};
 use crate::command::families::stream::read_group::{GroupChanges, reply_entries_by_id};
 use crate::command::parse::{Argv, Keyword};
@@ -11,8 +12,8 @@ use crate::keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, S
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim);
-    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6);
+    "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim) by_request(3, 2);
+    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6) by_keys(xautoclaim_peak);
 }
 
 const COUNT_DEFAULT: usize = 100;

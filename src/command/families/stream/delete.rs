@@ -12,9 +12,9 @@ use crate::keyspace::types::stream::{Figures, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xdel"    -3 [Write Fast] key(1, Shrink) write(231, xdel);
-    "xdelex"  -5 [Write Fast] key(1, Shrink) counted_write(353, xdelex, 128);
-    "xackdel" -6 [Write Fast] key(1, Shrink) counted_write(354, xackdel, 128);
+    "xdel"    -3 [Write Fast] key(1, Shrink) write(231, xdel) by_request(0, 1);
+    "xdelex"  -5 [Write Fast] key(1, Shrink) counted_write(353, xdelex, 128) by_request(0, 1);
+    "xackdel" -6 [Write Fast] key(1, Shrink) counted_write(354, xackdel, 128) by_request(0, 1);
 }
 
 /// How deleting and trimming treat an entry that consumer groups still refer to.

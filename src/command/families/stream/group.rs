@@ -2,6 +2,7 @@
 
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, parse_id_or_extreme};
+use crate::command::families::stream::peak::setid_peak;
 use crate::command::families::stream::range::ITEM_WORK_BYTES;
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, commands};
@@ -11,11 +12,11 @@ use crate::protocol::Reply;
 
 commands! { [Stream]
     "xgroup"               -2 [];
-    "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create);
-    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid);
-    "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy);
-    "xgroup|createconsumer" 5 [Write DenyOom] key(2, Grow) write(238, createconsumer);
-    "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer);
+    "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create) by_keys(setid_peak);
+    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid) by_keys(setid_peak);
+    "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy) by_request(0, 1);
+    "xgroup|createconsumer" 5 [Write DenyOom] key(2, Grow) write(238, createconsumer) by_request(2, 2);
+    "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer) by_request(0, 1);
     "xgroup|help"           2 [Loading Stale] node(Help);
 }
 

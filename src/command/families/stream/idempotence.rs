@@ -15,8 +15,8 @@ use crate::keyspace::types::stream::{Idempotence, Receipt, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xcfgset"    -2 [Write Fast]         key(1, Edit) long_write(356, xcfgset);
-    "xidmprecord" 5 [Write DenyOom Fast] key(1, Edit) write(357, xidmprecord);
+    "xcfgset"    -2 [Write Fast]         key(1, Edit) long_write(356, xcfgset) by_request(1, 1);
+    "xidmprecord" 5 [Write DenyOom Fast] key(1, Edit) write(357, xidmprecord) by_request(3, 2);
 }
 
 /// The longest name of a producer or of a request. Every receipt stores both three times.

@@ -7,6 +7,7 @@ mod group;
 mod idempotence;
 mod ids;
 mod info;
+mod peak;
 mod pending;
 mod range;
 mod read;

@@ -10,7 +10,7 @@ use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xack"     -4 [Write Fast] key(1, Edit) write(240, xack);
+    "xack"     -4 [Write Fast] key(1, Edit) write(240, xack) by_request(0, 1);
     "xpending" -3 [Readonly]   key(1, Read) tips(Varies) read(xpending);
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, reply_id};
+use crate::command::families::stream::peak::xreadgroup_peak;
 use crate::command::families::stream::pending::{DeliveryAdder, delivery_adder};
 use crate::command::families::stream::range::{LOOKUP_WORK_BYTES, reply_entry, reply_entry_with};
 use crate::command::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
@@ -20,7 +21,8 @@ use crate::protocol::{Args, Reply};
 
 commands! { [Stream]
     "xreadgroup" -7 [Write Blocking]
-        keyword_keys("STREAMS", 4, FIRST_HALF, Read, check_keys) found_by(first_key) long_write(234, xreadgroup);
+        keyword_keys("STREAMS", 4, FIRST_HALF, Read, check_keys) found_by(first_key) long_write(234, xreadgroup)
+        by_keys(xreadgroup_peak);
 }
 
 /// Where a consumer reads from.

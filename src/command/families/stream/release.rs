@@ -2,6 +2,7 @@
 
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, take_id_words};
+use crate::command::families::stream::peak::xnack_peak;
 use crate::command::families::stream::pending::no_key_or_group;
 use crate::command::families::stream::range::LOOKUP_WORK_BYTES;
 use crate::command::parse::{Argv, Keyword};
@@ -11,7 +12,7 @@ use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack);
+    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_peak);
 }
 
 /// What becomes of an entry's count of deliveries.

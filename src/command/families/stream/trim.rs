@@ -14,7 +14,7 @@ use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3);
+    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3) by_request(0, 1);
 }
 
 /// Redis's default for `stream-node-max-entries`.
@@ -97,10 +97,13 @@ impl Trim {
         // The entries ahead of every pending id go in one step.
         let first_pending = stream.groups().filter_map(|(_, group)| stream.pending_from(&group, StreamId::ZERO).next());
         let leading = first_pending.map(|pending| stream.rank_of(pending.id)).fold(end.min(count_max), usize::min);
-        let later = stream.entries(leading..end).map(|entry| entry.id).filter(|id| !stream.is_awaited(*id));
-        let later: Vec<_> = later.take(count_max - leading).collect();
         stream.remove_first(leading);
-        leading + later.into_iter().filter(|id| stream.remove(*id)).count()
+        let (mut removed, mut awaited) = (leading, 0);
+        while removed < count_max && removed + awaited < end {
+            let id = stream.id_at(awaited).expect("the rank is within the stream");
+            if !stream.is_awaited(id) && stream.remove(id) { removed += 1 } else { awaited += 1 }
+        }
+        removed
     }
 
     /// How many entries are to go, if no group awaits them.
@@ -145,9 +148,14 @@ impl Trim {
 fn acknowledge_first(stream: &mut Stream, count: usize) {
     let (first_id, last_id) = (stream.extent().first_id, stream.id_at(count - 1));
     for group in stream.groups().map(|(_, group)| group).collect::<Vec<_>>() {
-        let ids = stream.pending_from(&group, first_id).map(|pending| pending.id).take_while(|id| Some(*id) <= last_id);
-        for id in ids.filter(|id| stream.entry(*id).is_some()).collect::<Vec<_>>() {
-            stream.acknowledge(&group, id);
+        let mut start = Some(first_id);
+        while let Some(pending) = start.and_then(|start| stream.pending_from(&group, start).next())
+            && Some(pending.id) <= last_id
+        {
+            if stream.entry(pending.id).is_some() {
+                stream.acknowledge(&group, pending.id);
+            }
+            start = pending.id.next();
         }
     }
 }

@@ -15,7 +15,7 @@ commands! { [String]
     "strlen"    2 [Readonly Fast] key(1, Peek) read(strlen);
     "getrange"  4 [Readonly]      key(1, Read) read(getrange);
     "substr"    4 [Readonly]      key(1, Read) read(getrange);
-    "getdel"    2 [Write Fast]    key(1, Take) planned(GETDEL, plan_getdel, apply_getdel);
+    "getdel"    2 [Write Fast]    key(1, Take) planned(GETDEL, plan_getdel, apply_getdel) by_request(0, 1);
 }
 
 /// What one MGET may copy under the bucket's lock. Only small values are copied; large ones are shared.

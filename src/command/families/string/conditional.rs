@@ -12,8 +12,8 @@ use crate::keyspace::{SharedValue, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
-    "delifeq" 3 [Write Fast]    key(1, Delete) write(35, delifeq);
-    "delex"  -2 [Write Fast]    key(1, Shrink) access_by(delex_access) counted_write(351, delex, 1);
+    "delifeq" 3 [Write Fast]    key(1, Delete) write(35, delifeq) by_request(0, 1);
+    "delex"  -2 [Write Fast]    key(1, Shrink) access_by(delex_access) counted_write(351, delex, 1) by_request(0, 1);
     "digest"  2 [Readonly Fast] key(1, Read) read(digest);
 }
 

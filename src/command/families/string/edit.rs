@@ -2,14 +2,17 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
-use crate::command::parse::integer_argument;
-use crate::command::spec::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, STRING_BYTES_MAX, commands, refuse};
-use crate::keyspace::{Event, Keyspace, Patch, Value};
+use crate::command::parse::{Argv, integer_argument};
+use crate::command::spec::{
+    Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, Peak, STRING_BYTES_MAX, Sizing, commands, refuse,
+};
+use crate::keyspace::{Event, Keyspace, PIECE_BYTES, Patch, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
-    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append);
-    "setrange" 4 [Write DenyOom]      key(1, Edit) planned(SETRANGE, plan_setrange, apply_setrange);
+    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_peak);
+    "setrange" 4 [Write DenyOom]      key(1, Edit) planned(SETRANGE, plan_setrange, apply_setrange)
+        by_keys(setrange_peak);
 }
 
 /// Body: `key bytes | value bytes`.
@@ -93,4 +96,22 @@ pub fn large_patch<'a>(op: &'a Op, stamp: Timestamp, keyspace: &Keyspace) -> Opt
     };
     let fits = (offset + value.len()) as u64 <= STRING_BYTES_MAX;
     fits.then(|| Patch::new(offset, value))
+}
+
+fn append_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (key, bytes) = (args.next()?, args.next()?.len() as u64);
+    let stored = sizing.stored(key, |entry| if entry.is_string() { entry.value_len() } else { 0 }).unwrap_or(0);
+    let start = stored as u64 + sizing.noted(key).added.bytes;
+    // The last piece has room to grow, which may be as much again.
+    let room_bytes = bytes.min(PIECE_BYTES as u64);
+    let peak = sizing.edit_string(key, start + bytes, &[stored.saturating_sub(1)], bytes + room_bytes);
+    Some(Peak { counted_bytes: bytes, ..peak })
+}
+
+fn setrange_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let key = args.next()?;
+    // The offset follows the key, as a number instead of a word.
+    let (offset, value) = sizing.body.get(4 + key.len()..)?.split_first_chunk()?;
+    let (start, bytes) = (u32::from_le_bytes(*offset) as usize, value.len());
+    Some(sizing.edit_string(key, (start + bytes) as u64, &[start, start + bytes], bytes as u64))
 }

@@ -7,7 +7,7 @@ use crate::keyspace::{Event, Value};
 use crate::protocol::{Protocol, Reply};
 
 commands! { [String]
-    "increx" -2 [Write DenyOom Fast] key(1, Update) write(352, increx);
+    "increx" -2 [Write DenyOom Fast] key(1, Update) write(352, increx) by_request(1, 1);
 }
 
 #[derive(Debug, Default)]

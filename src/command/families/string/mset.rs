@@ -9,9 +9,12 @@ use crate::keyspace::Event;
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
-    "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset);
-    "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx);
-    "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex);
+    "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset)
+        by_strings();
+    "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx)
+        by_strings();
+    "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex)
+        by_strings();
 }
 
 fn plan_mset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {

@@ -10,11 +10,12 @@ use crate::keyspace::{Event, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
-    "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby);
-    "decr"        2 [Write DenyOom Fast] key(1, Update) planned(DECR, plan_decr, apply_incrby);
-    "incrby"      3 [Write DenyOom Fast] key(1, Update) planned(INCRBY, plan_incrby, apply_incrby);
-    "decrby"      3 [Write DenyOom Fast] key(1, Update) planned(DECRBY, plan_decrby, apply_incrby);
-    "incrbyfloat" 3 [Write DenyOom Fast] key(1, Update) planned(INCRBYFLOAT, plan_incrbyfloat, apply_incrbyfloat);
+    "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby) by_request(1, 1);
+    "decr"        2 [Write DenyOom Fast] key(1, Update) planned(DECR, plan_decr, apply_incrby) by_request(1, 1);
+    "incrby"      3 [Write DenyOom Fast] key(1, Update) planned(INCRBY, plan_incrby, apply_incrby) by_request(1, 1);
+    "decrby"      3 [Write DenyOom Fast] key(1, Update) planned(DECRBY, plan_decrby, apply_incrby) by_request(1, 1);
+    "incrbyfloat" 3 [Write DenyOom Fast] key(1, Update) planned(INCRBYFLOAT, plan_incrbyfloat, apply_incrbyfloat)
+        by_request(1, 1);
 }
 
 fn plan_incr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {

@@ -19,12 +19,13 @@ use crate::protocol::{Args, Reply};
 use crate::random;
 
 commands! { [String]
-    "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set);
-    "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set);
-    "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set);
-    "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set);
-    "getset"  3 [Write DenyOom Fast] key(1, Update) planned(GETSET, plan_getset, apply_set);
-    "getex"  -2 [Write Fast]         key(1, Update) planned(GETEX, plan_getex, apply_getex);
+    "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set)
+        by_strings();
+    "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set) by_strings();
+    "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set) by_strings();
+    "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set) by_strings();
+    "getset"  3 [Write DenyOom Fast] key(1, Update) planned(GETSET, plan_getset, apply_set) by_strings();
+    "getex"  -2 [Write Fast]         key(1, Update) planned(GETEX, plan_getex, apply_getex) by_request(1, 1);
 }
 
 // Bits of the ops' flags, beside those of `options.rs`.

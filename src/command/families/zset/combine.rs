@@ -4,9 +4,10 @@ use std::iter::Take;
 
 use crate::command::errors::{SortedSetError, WireError};
 use crate::command::families::zset::inputs::{Aggregate, Inputs, Operation, Sources};
+use crate::command::families::zset::peak;
 use crate::command::families::zset::results::{Layout, store_members};
 use crate::command::parse::{Argv, Keyword, count_from, parse_double};
-use crate::command::spec::{Db, DbMut, commands};
+use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
 use crate::keyspace::Event;
 use crate::protocol::Reply;
 
@@ -16,11 +17,11 @@ commands! { [SortedSet]
     "zdiff" -3 [Readonly] counted_keys(1, 1, Read, zdiff_keys) read(zdiff);
     "zintercard" -3 [Readonly] counted_keys(1, 1, Read, zintercard_keys) read(zintercard);
     "zunionstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zunionstore_keys)
-        long_write(203, zunionstore);
+        long_write(203, zunionstore) by_keys(zunionstore_peak);
     "zinterstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zinterstore_keys)
-        long_write(204, zinterstore);
+        long_write(204, zinterstore) by_keys(zinterstore_peak);
     "zdiffstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zdiffstore_keys)
-        long_write(205, zdiffstore);
+        long_write(205, zdiffstore) by_keys(zdiffstore_peak);
 }
 
 type Keys<'a> = Take<Argv<'a>>;
@@ -184,4 +185,16 @@ impl Options {
         }
         Ok(options)
     }
+}
+
+fn zunionstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    peak::of_operation(Operation::Union, zunionstore_keys(&mut args).ok()?, sizing)
+}
+
+fn zinterstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    peak::of_operation(Operation::Intersection, zinterstore_keys(&mut args).ok()?, sizing)
+}
+
+fn zdiffstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    peak::of_operation(Operation::Difference, zdiffstore_keys(&mut args).ok()?, sizing)
 }

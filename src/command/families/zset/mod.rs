@@ -4,6 +4,7 @@ mod add;
 mod combine;
 mod inputs;
 mod lookup;
+mod peak;
 mod pop;
 mod range;
 mod results;
@@ -11,7 +12,7 @@ mod selection;
 
 pub use add::{AddOptions, add_members};
 pub use lookup::reply_per_member;
-pub use range::range_bytes;
+pub(crate) use peak::of_selection as selection_peak;
 pub use results::store_members;
 
 use crate::command::spec::Family;

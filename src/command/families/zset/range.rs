@@ -1,11 +1,12 @@
 //! Reading, counting, storing and removing a range of ranks, scores or members. Hot path.
 
 use crate::command::errors::WireError;
+use crate::command::families::zset::peak;
 use crate::command::families::zset::results::{Layout, store_members};
 use crate::command::families::zset::selection::Direction::{Ascending, Descending};
 use crate::command::families::zset::selection::{By, Form, Selection};
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, commands};
+use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::Reply;
@@ -19,10 +20,11 @@ commands! { [SortedSet]
     "zrevrangebylex" -4 [Readonly] key(1, Read) read(zrevrangebylex);
     "zcount" 4 [Readonly Fast] key(1, Read) read(zcount);
     "zlexcount" 4 [Readonly Fast] key(1, Read) read(zlexcount);
-    "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore);
-    "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank);
-    "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore);
-    "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex);
+    "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore)
+        by_keys(zrangestore_peak);
+    "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank) by_request(0, 1);
+    "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore) by_request(0, 1);
+    "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex) by_request(0, 1);
 }
 
 fn zrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -77,9 +79,10 @@ fn count(mut args: Argv<'_>, by: By, db: &mut Db<'_>, reply: &mut Reply) -> Resu
     Ok(())
 }
 
-/// A generous estimate of what a ZRANGESTORE takes from `source`. `args` are the words behind the keys.
-pub fn range_bytes(args: Argv<'_>, source: &SortedSet) -> Option<usize> {
-    Some(source.range_work_bytes(Selection::parse(args, Form::Store).ok()?.ranks(source)))
+fn zrangestore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (destination, source, selection) = (args.next()?, args.next()?, Selection::parse(args, Form::Store).ok()?);
+    let ranks = sizing.collection::<SortedSet>(source).map(|zset| selection.ranks(&zset));
+    Some(peak::of_selection((destination, source), ranks.as_slice(), usize::MAX, sizing))
 }
 
 fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -61,6 +61,10 @@ impl Growth {
         Layer::new(capacity, if self.scales() { error_rate / 2.0 } else { error_rate })
     }
 
+    fn layer_after(self, full: Layer) -> Layer {
+        Layer::new(full.capacity.saturating_mul(self.expansion.into()), full.error_rate / 2.0)
+    }
+
     pub fn scales(self) -> bool {
         self.options & NON_SCALING == 0
     }
@@ -134,7 +138,7 @@ impl BloomFilter {
         }
         if is_full {
             let growth = Some(self.growth()).filter(|growth| growth.scales()).ok_or(Refusal::Full)?;
-            layer = Layer::new(layer.capacity.saturating_mul(growth.expansion.into()), layer.error_rate / 2.0);
+            layer = growth.layer_after(layer);
             self.push_layer(layer, growth)?;
             index += 1;
         }
@@ -144,6 +148,34 @@ impl BloomFilter {
         layer.item_count += 1;
         self.put(1 + index as u64, &layer.encode());
         Ok(true)
+    }
+
+    /// The most pages that adding items can store in this filter.
+    pub(crate) fn new_pages_max(&self, item_count: u64) -> u64 {
+        let (index, layer) = self.layers().next_back().expect("the filter exists");
+        let stored_count = self.tree().len() - self.tree().lower_bound(&page_number(index, 0).to_be_bytes());
+        Self::pages_max(layer, self.growth(), stored_count as u64, item_count)
+    }
+
+    /// The same for a filter whose newest layer is `layer`, of which `stored_count` pages are stored already.
+    pub(crate) fn pages_max(mut layer: Layer, growth: Growth, mut stored_count: u64, mut item_count: u64) -> u64 {
+        let (mut page_count, mut bitmap_bytes) = (0_u64, 0_usize);
+        for _ in 0..LAYER_COUNT_MAX {
+            bitmap_bytes = bitmap_bytes.saturating_add(layer.bitmap_bytes());
+            if bitmap_bytes > FILTER_BYTES_MAX || !layer.is_sound() {
+                break;
+            }
+            let taken = item_count.min(layer.capacity - layer.item_count);
+            let bit_count = taken.saturating_mul(layer.hash_count.into());
+            let all_count = layer.bitmap_bytes().div_ceil(PAGE_BYTES) as u64;
+            page_count += bit_count.min(all_count.saturating_sub(std::mem::take(&mut stored_count)));
+            item_count -= taken;
+            if item_count == 0 || !growth.scales() {
+                break;
+            }
+            layer = growth.layer_after(layer);
+        }
+        page_count
     }
 
     /// A range of the bytes of a layer's bitmap, in pieces.

@@ -15,7 +15,7 @@ use crate::keyspace::types::json::scan;
 
 /// § A longer array or object is spread, and stays so. These limits shape the stored trees, so they are constants.
 const ROOT_TEXT_BYTES_MAX: usize = 3072;
-const CHILD_TEXT_BYTES_MAX: usize = 512;
+pub(crate) const CHILD_TEXT_BYTES_MAX: usize = 512;
 const ROOT_PIECE_BYTES: usize = 1024;
 
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct Document {
 }
 
 /// What happens at a location. All text is canonical.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub enum Change {
     Replace(Vec<u8>),
     /// Removes this many children, from the location on.

@@ -8,15 +8,19 @@
 //! | `layout` | the bytes in the trees |
 //! | `node` | reading a value in either form |
 //! | `document` | changing a document |
+//! | `footprint` | the memory that a client's JSON will take |
 
 mod document;
+mod footprint;
 mod layout;
 mod node;
 mod number;
 mod scan;
 mod text;
 
+pub(crate) use document::CHILD_TEXT_BYTES_MAX;
 pub use document::{Change, Document};
+pub(crate) use footprint::{Footprint, STORED_PER_TEXT_BYTE};
 pub use node::{Child, Kind, Node};
 pub use number::Number;
 pub use scan::string_len;

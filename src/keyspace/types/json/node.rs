@@ -78,6 +78,11 @@ impl<'a> Node<'a> {
         self.value.len()
     }
 
+    /// Whether the value's children are elements of trees, rather than text.
+    pub(crate) fn is_spread(self) -> bool {
+        self.spread().is_some()
+    }
+
     pub fn child_count(self) -> usize {
         match self.spread() {
             Some((container, trees)) => container.ranks(trees.part(CHILDREN)).len(),

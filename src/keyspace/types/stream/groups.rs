@@ -62,7 +62,9 @@ impl Stream {
     /// Removes a group with its consumers and pending entries, and says whether it existed.
     pub fn destroy_group(&mut self, name: &[u8]) -> bool {
         let (Ok(rank), Some(group)) = (self.find_group(name), self.group(name)) else { return false };
-        for ConsumerNumber(number) in self.consumers(&group).map(|(_, consumer)| consumer.number).collect::<Vec<_>>() {
+        for rank in self.ranks_under(Part::Consumers, group.number) {
+            let element = self.part(Part::Consumers).get(rank).expect("the rank is within the part");
+            let ConsumerNumber(number) = unpack_consumer(element).1.number;
             self.remove_under(Part::Owned, number);
             self.remove_under(Part::Numbers, number);
         }
@@ -106,13 +108,14 @@ impl Stream {
         let (Ok(rank), Some(consumer)) = (self.find_consumer(group, name), self.consumer(group, name)) else {
             return 0;
         };
-        let ids: Vec<StreamId> = self.owned_ids(consumer.number, StreamId::ZERO).collect();
-        for id in &ids {
-            self.acknowledge(group, *id);
+        let count = self.owned_ids(consumer.number, StreamId::ZERO).len();
+        for _ in 0..count {
+            let first = self.owned_ids(consumer.number, StreamId::ZERO).next().expect("they were counted");
+            self.acknowledge(group, first);
         }
         self.remove_under(Part::Numbers, consumer.number.0);
         self.part_mut(Part::Consumers).remove(rank..rank + 1);
-        ids.len()
+        count
     }
 
     /// Panics if the consumer has been deleted.

@@ -7,13 +7,17 @@ use crate::planted::{self, Bug};
 use crate::protocol::{Protocol, Reply};
 use crate::raft::outcomes::{CallOutcome, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
 
+/// With a margin, so that only `OUTCOME_BYTES_MAX` decides which replies are kept.
+const KEPT_BYTES_MAX: usize = OUTCOME_BYTES_MAX + 1024;
+
 impl EntryRun<'_> {
     /// Applies the ops up to the marker's last, and records the call's outcome.
     pub(super) fn apply_marked(&mut self, marker: Marker) -> Result<(), DecodeError> {
         let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
         self.apply_until(first_op)?;
         let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.lookups());
-        let mut reply = Reply::new(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+        // § A write's bound does not include its reply, so a replica must not build more of it than it can keep.
+        let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
         reply.reserve(count * USUAL_REPLY_BYTES);
         let (mut reads, mut ends) = (reads.iter().peekable(), Vec::with_capacity(count));
         while ends.len() < count {
@@ -21,7 +25,7 @@ impl EntryRun<'_> {
                 Some(read) => planted::is(Bug::ReadRunAgainBehindWrite) || self.answer_read(read, &mut reply),
                 None => self.apply_next(&mut reply).map(|()| true)?,
             };
-            if !is_answered || reply.total_len() > OUTCOME_BYTES_MAX {
+            if !is_answered || reply.is_discarded() || reply.total_len() > OUTCOME_BYTES_MAX {
                 break;
             }
             ends.push(reply.len() as u32);

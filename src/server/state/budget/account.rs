@@ -37,6 +37,9 @@ pub struct Budget {
     pub(super) parked_bytes: AtomicUsize,
     /// Whether any client has waited for room since that review.
     pub(super) is_contended: AtomicBool,
+    /// A large reply is being built, and the room that it waits for; see `meter.rs`.
+    pub(super) is_building: AtomicBool,
+    pub(super) wanted_bytes: AtomicUsize,
 }
 
 /// The kinds of memory in an account.
@@ -48,6 +51,8 @@ pub enum Buffer {
     ReadAhead,
     /// Room for a reply that is about to be built.
     Reserved,
+    /// A reply that is being built on another thread.
+    Building,
     /// Replies that have not reached the connection's output yet.
     Replies,
     /// Replies that the socket has not taken.
@@ -72,7 +77,7 @@ pub enum Activity {
 pub struct Account {
     budget: Arc<Budget>,
     is_remote: bool,
-    buffers: [AtomicUsize; 5],
+    buffers: [AtomicUsize; 6],
     pinned_bytes: AtomicUsize,
     /// The size of a reply that was discarded for lack of room.
     deferred_bytes: AtomicUsize,

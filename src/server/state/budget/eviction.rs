@@ -48,7 +48,7 @@ impl Eviction {
     /// Returns the time until the next review.
     pub fn review(&mut self, shared: &Shared) -> Duration {
         let (budget, now) = (&shared.clients.budget, Instant::now());
-        let (bytes, bytes_max) = (budget.bytes(), budget.bytes_max());
+        let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
         let is_crowded = bytes > bytes_max / 2;
         self.observe(if is_crowded { shared.clients.with_stand_ins() } else { Vec::new() }, now);
         let is_contended = budget.is_contended.swap(false, Relaxed);

@@ -1,7 +1,8 @@
 //! `maxmemory-clients`: one limit for the buffers of all clients of a node, those of remote sessions included.
 //!
 //! `account` counts what each client holds, and makes large requests and replies wait while the node is at the limit.
-//! `eviction` then closes the clients that hold the most without making progress.
+//! `eviction` then closes the clients that hold the most without making progress. `meter` counts a computed reply
+//! while it is built.
 //!
 //! A client's unfinished request, queued transaction and watched keys count once they reach 128 KiB together. Replies
 //! that a leader holds for another node's client count on both nodes. A large stored value is copied only as the client
@@ -14,6 +15,8 @@
 
 mod account;
 mod eviction;
+mod meter;
 
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::Eviction;
+pub(crate) use meter::Meter;

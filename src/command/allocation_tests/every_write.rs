@@ -1,0 +1,192 @@
+//! Applies ordinary and hostile requests of every write, and compares their allocations with their bounds.
+//!
+//! `KVORUM_ALLOCATION_SEED` selects other combinations of the arguments.
+
+use std::collections::BTreeSet;
+
+use bytes::BytesMut;
+
+use super::allocator::Measurement;
+use super::requests::{REQUESTS, VALUES, choices, expand};
+use crate::clock::Timestamp;
+use crate::cluster::LATEST_LEVEL;
+use crate::command::op::{self, Op};
+use crate::command::spec::SLACK_BYTES;
+use crate::command::{Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
+use crate::keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, SlotState, Time};
+use crate::protocol::{OwnedArgs, Protocol, Reply};
+use crate::rdb::{self, Version};
+use crate::slot::{KeySlot, Slot};
+
+const NOW: Timestamp = Timestamp(1_700_000_000_000);
+/// An exact bound may be this many times the real peak, beside this allowance.
+const LOOSENESS_MAX: u64 = 6;
+const LOOSE_BYTES_MAX: u64 = 24 << 20;
+
+struct Replica {
+    keyspace: Keyspace,
+    position: Position,
+}
+
+impl Replica {
+    fn new() -> Self {
+        let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+        Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+        keyspace.set_spare_bytes(0);
+        Self { keyspace, position: Position { index: 1, op: 0 } }
+    }
+
+    fn plan(&self, words: &[String]) -> Op {
+        let bytes_of = |word: &String| match word.strip_prefix('<').and_then(|word| word.strip_suffix('>')) {
+            Some("compressed") => compressed_payload(),
+            Some(key) => self.dump(key.as_bytes()),
+            None => word.clone().into_bytes(),
+        };
+        let request = OwnedArgs::from_words(&words.iter().map(bytes_of).collect::<Vec<_>>());
+        let (args, mut batch) = (request.args(), BytesMut::new());
+        let row = table::resolve(&args).expect("the template names a command");
+        let key_slot = key_slot_of(row, &args).ok().flatten();
+        let target = Target { row, key_slot: key_slot.unwrap_or(KeySlot::of_key(b"t")), is_joint: key_slot.is_none() };
+        let code = target.code().expect("the command is a write");
+        op::encode(&mut batch, code, target.key_slot, |op| target.plan(&args, NOW, op)).expect("it is planned");
+        op::decode(&mut batch.freeze()).ok().flatten().expect("it was just encoded")
+    }
+
+    /// Says whether the op has succeeded. Hardly any of its reply is built.
+    fn apply(&mut self, op: &Op) -> bool {
+        let mut reply = Reply::kept_up_to(Protocol::Resp2, 256);
+        self.position.op += 1;
+        let _ = op::apply(op, self.position, NOW, &self.keyspace, &mut reply);
+        !reply.is_error_since(0)
+    }
+
+    fn dump(&self, key: &[u8]) -> Vec<u8> {
+        let value = self.keyspace.read(KeySlot::of_key(key), |bucket| match bucket.peek(key, Time::new(NOW, NOW)) {
+            Lookup::Hit(entry) => entry.any_value(),
+            Lookup::Miss | Lookup::Due => panic!("the template dumps a missing key"),
+        });
+        let (body, version) = rdb::write_value(value, usize::MAX).expect("there is no limit");
+        rdb::with_trailer(body, version)
+    }
+}
+
+/// A string of 5 MB in 57 KB.
+fn compressed_payload() -> Vec<u8> {
+    const COPY_COUNT: u32 = 19_000;
+    let compressed = [&[0, b'x'][..], &[0xE0, 255, 0].repeat(COPY_COUNT as usize)].concat();
+    let lengths =
+        [compressed.len() as u32, 1 + 264 * COPY_COUNT].map(|length| [&[0x80][..], &length.to_be_bytes()].concat());
+    rdb::with_trailer([&[0, 0xC3][..], &lengths.concat(), &compressed].concat(), Version::REDIS_4_0)
+}
+
+/// Adds to `faults` what is wrong with the bounds of the template's requests. Says whether they all succeeded.
+fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
+    let (mut replica, mut has_succeeded) = (Replica::new(), true);
+    assert!(values.iter().all(|op| replica.apply(op)), "a value was not stored");
+    let requests = expand(template);
+    // A payload is dumped when its request has its turn, so such a request is bounded only then.
+    let ops: Vec<Op> =
+        requests.iter().take_while(|words| words[0] != "RESTORE").map(|words| replica.plan(words)).collect();
+    let mut forecast = Forecast::new(LATEST_LEVEL, []);
+    let foreseen: Vec<Peak> = ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace)).collect();
+    let (mut ahead, whole) = (Peak::default(), Measurement::begin());
+    for (index, words) in requests.iter().enumerate() {
+        let op = ops.get(index).cloned().unwrap_or_else(|| replica.plan(words));
+        let [quick, exact] = [Precision::Quick, Precision::Exact { bytes_max: 1 << 30 }]
+            .map(|precision| Forecast::new(LATEST_LEVEL, []).add_next(Outline::of(&op), &replica.keyspace, precision));
+        let (kept_ahead, measurement) = (whole.kept_bytes(), Measurement::begin());
+        has_succeeded &= replica.apply(&op);
+        let (peak_bytes, kept_bytes) = (measurement.peak_bytes(), measurement.kept_bytes());
+        for (name, bound) in [("quick", quick), ("exact", exact)] {
+            if peak_bytes > bound.bytes() || kept_bytes > bound.kept_bytes + bound.shared_bytes + SLACK_BYTES {
+                faults.push(format!("{template}: peak {peak_bytes} and kept {kept_bytes} exceed the {name} {bound:?}"));
+            }
+        }
+        if exact.bytes() > LOOSENESS_MAX * peak_bytes + LOOSE_BYTES_MAX {
+            faults.push(format!("{template}: peak {peak_bytes} is far below the exact {exact:?}"));
+        }
+        if let Some(next) = foreseen.get(index) {
+            ahead = ahead.then(*next);
+            if kept_ahead + peak_bytes > ahead.bytes() {
+                faults.push(format!("{template}: {kept_ahead} and peak {peak_bytes} exceed the foreseen {ahead:?}"));
+            }
+        }
+    }
+    has_succeeded
+}
+
+fn check_all(name: &str) {
+    let seed = std::env::var("KVORUM_ALLOCATION_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    let templates =
+        |table: &[(&str, &'static [&'static str])]| table.iter().find(|(of, _)| *of == name).expect("known").1;
+    let (mut dice, empty) = (Dice::new(seed), Replica::new());
+    let values: Vec<Op> =
+        templates(VALUES).iter().flat_map(|one| expand(one)).map(|words| empty.plan(&words)).collect();
+    let mut faults = Vec::new();
+    for template in templates(REQUESTS) {
+        if choices(template, &mut dice).iter().filter(|chosen| check(chosen, &values, &mut faults)).count() == 0 {
+            faults.push(format!("{template}: only errors, which prove nothing"));
+        }
+    }
+    assert!(faults.is_empty(), "with KVORUM_ALLOCATION_SEED={seed}:\n{}", faults.join("\n"));
+}
+
+#[test]
+fn every_write_of_the_table_is_driven() {
+    let templates = REQUESTS.iter().flat_map(|(_, templates)| templates.iter());
+    let chosen = templates.flat_map(|template| choices(template, &mut Dice::new(1)));
+    let mut driven = BTreeSet::new();
+    for template in chosen {
+        for words in template.split("; ").map(|request| request.split(' ').collect::<Vec<_>>()) {
+            driven.extend([words[0].to_lowercase(), words[..2].join("|").to_lowercase()]);
+        }
+    }
+    let writes = table::rows_and_subcommands().filter(|row| row.run.plan().is_some());
+    let missing: Vec<_> = writes.map(|row| row.name).filter(|name| !driven.contains(*name)).collect();
+    assert!(missing.is_empty(), "add requests for {missing:?}");
+}
+
+#[test]
+fn writes_of_strings_stay_within_their_bounds() {
+    check_all("string");
+}
+
+#[test]
+fn writes_of_lists_stay_within_their_bounds() {
+    check_all("list");
+}
+
+#[test]
+fn writes_of_hashes_stay_within_their_bounds() {
+    check_all("hash");
+}
+
+#[test]
+fn writes_of_sets_stay_within_their_bounds() {
+    check_all("set");
+}
+
+#[test]
+fn writes_of_sorted_sets_stay_within_their_bounds() {
+    check_all("zset");
+}
+
+#[test]
+fn writes_of_places_stay_within_their_bounds() {
+    check_all("geo");
+}
+
+#[test]
+fn writes_of_streams_stay_within_their_bounds() {
+    check_all("stream");
+}
+
+#[test]
+fn writes_of_bloom_filters_stay_within_their_bounds() {
+    check_all("bloom");
+}
+
+#[test]
+fn writes_of_documents_stay_within_their_bounds() {
+    check_all("json");
+}

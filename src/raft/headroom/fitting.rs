@@ -1,0 +1,88 @@
+//! Sums the bounds of an entry's ops, as long as they fit. Hot path.
+
+use bytes::Bytes;
+
+use crate::command::op::{self, EntryFacts};
+use crate::command::{Forecast, Outline, Peak, Precision};
+use crate::keyspace::{Keyspace, Position, Scratch};
+use crate::protocol::Reply;
+use crate::raft::headroom::room::Room;
+
+/// An entry that is being formed. An op that was not added may still make the bounds of later ops higher.
+#[derive(Debug)]
+pub(crate) struct Fitting {
+    pub forecast: Forecast,
+    /// What is left behind the entries in flight.
+    pub room: Room,
+    pub peak: Peak,
+}
+
+impl Fitting {
+    /// Adds the ops if they all fit without a claim.
+    #[inline]
+    pub fn try_add(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
+        let peak = Outline::all(ops).fold(self.peak, |peak, op| peak.then(self.forecast.add(op, keyspace)));
+        self.keep_if(self.room.is_within_share(peak), peak)
+    }
+
+    /// Adds the op if it fits with a claim, or is none of a client's.
+    pub fn try_add_claimed(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
+        let own = self.forecast.add(op, keyspace);
+        self.keep_if(own == Peak::default() || self.room.for_op(op).fits(self.peak.then(own)), self.peak.then(own))
+    }
+
+    /// Like [`Self::try_add`], for a keyspace that holds all the ops ahead.
+    #[inline]
+    pub fn try_add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
+        let peak = self.peak.then(self.forecast.add_next(op, keyspace, Precision::Quick));
+        self.keep_if(self.room.is_within_share(peak), peak)
+    }
+
+    /// Like [`Self::try_add_next`], with a claim and by the exact bound. This may take as long as the op.
+    pub fn try_add_measured(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
+        let room = self.room.for_op(op);
+        let precision = Precision::Exact { bytes_max: room.behind(self.peak).free_bytes() };
+        let peak = self.peak.then(self.forecast.add_next(op, keyspace, precision));
+        self.keep_if(room.fits(peak), peak)
+    }
+
+    /// The ops so far have run, and have added `growth_bytes` to the data. That replaces their bounds.
+    #[inline]
+    pub fn limit_kept(&mut self, growth_bytes: u64) {
+        self.peak.kept_bytes = self.peak.kept_bytes.min(growth_bytes);
+        self.peak.shared_bytes = self.peak.shared_bytes.min(growth_bytes);
+    }
+
+    /// Whether ops that cannot be parted fit, if they are next to be applied to `keyspace`. Unless their quick bounds
+    /// fit, they are rehearsed on a scratch copy, so that each can be measured exactly. § This may block for long.
+    pub fn fits_whole(mut self, ops: &[u8], keyspace: &Keyspace, entry: EntryFacts) -> bool {
+        if self.try_add(ops, keyspace) {
+            return true;
+        }
+        let mut scratch = Scratch::new(keyspace);
+        scratch.begin_entry(entry.seq);
+        if scratch.load_all(keyspace).is_err() {
+            return true;
+        }
+        let (mut rest, count) = (ops, Outline::all(ops).count());
+        Outline::all(ops).enumerate().all(|(number, outline)| {
+            let own = rest.split_off(..op::HEADER_BYTES + outline.body.len()).expect("the op was found in these bytes");
+            self.limit_kept(scratch.growth_bytes());
+            let fits = self.try_add_measured(outline, scratch.keyspace());
+            if fits && number + 1 < count && !outline.header.code.is_group_wide() {
+                let op = op::decode(&mut Bytes::copy_from_slice(own)).ok().flatten().expect("it was encoded here");
+                let position = Position { index: entry.seq, op: number as u32 };
+                let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
+            }
+            fits
+        })
+    }
+
+    #[inline]
+    fn keep_if(&mut self, fits: bool, peak: Peak) -> bool {
+        if fits {
+            self.peak = peak;
+        }
+        fits
+    }
+}

@@ -1,0 +1,76 @@
+//! Counts a computed reply under `maxmemory-clients` while it is built, since it can be far larger than its sources.
+//!
+//! § Only one large reply of a node grows at a time. Two that each held half of the budget would wait for each other.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::protocol::ReplyMeter;
+use crate::raft;
+use crate::server::state::budget::account::{Buffer, CROWDED_INTERVAL};
+use crate::server::state::clients::Client;
+
+/// A reply is large above the budget divided by this.
+const LARGE_PART: usize = 8;
+/// For this long a reply also waits for the client that is exempt from the limit, which usually reads quickly.
+const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// After this long it goes on in any case, because it holds one of the threads that compute replies.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// One reply. Its bytes count until this is dropped.
+#[derive(Debug)]
+pub struct Meter {
+    client: Arc<Client>,
+    has_turn: AtomicBool,
+}
+
+impl Meter {
+    pub fn new(client: Arc<Client>) -> Self {
+        Self { client, has_turn: AtomicBool::new(false) }
+    }
+
+    /// Whether the reply may grow to `bytes` now.
+    fn may_grow(&self, bytes: usize, waited: Duration) -> bool {
+        let (account, budget) = (&self.client.account, self.client.account.budget());
+        if !self.has_turn.load(Relaxed) && budget.is_building.swap(true, Relaxed) {
+            return false;
+        }
+        self.has_turn.store(true, Relaxed);
+        let is_other_exempt = waited >= EXEMPT_WAIT_MAX && !account.is_exempt.load(Relaxed);
+        let exempt_bytes = if is_other_exempt { budget.exempt_bytes.load(Relaxed) } else { 0 };
+        let others = budget.bytes().saturating_sub(account.bytes() + exempt_bytes + budget.parked_bytes.load(Relaxed));
+        let fits = others + bytes <= budget.bytes_max() || others <= budget.bytes_max() / LARGE_PART;
+        budget.wanted_bytes.store(if fits { 0 } else { bytes }, Relaxed);
+        fits
+    }
+}
+
+impl ReplyMeter for Meter {
+    fn add(&self, bytes: usize) {
+        let (account, mut waited) = (&self.client.account, Duration::ZERO);
+        let total = account.bytes_in(Buffer::Building) + bytes;
+        while total > self.bytes_max() / LARGE_PART && !self.may_grow(total, waited) && waited < WAIT_MAX {
+            account.budget().is_contended.store(true, Relaxed);
+            raft::rest(CROWDED_INTERVAL);
+            waited += CROWDED_INTERVAL;
+        }
+        account.add(Buffer::Building, bytes);
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.client.account.budget().bytes_max()
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        let account = &self.client.account;
+        account.set(Buffer::Building, 0);
+        if self.has_turn.load(Relaxed) {
+            account.budget().wanted_bytes.store(0, Relaxed);
+            account.budget().is_building.store(false, Relaxed);
+        }
+    }
+}

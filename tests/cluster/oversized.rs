@@ -1,0 +1,154 @@
+//! A write that a node has no memory for is refused before it is logged, whatever `maxmemory` says.
+
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Reply, encode, eventually};
+
+const NO_MEMORY: &str = "OOM command not allowed when it may need more memory than a node has left.";
+/// About 170 MB of this address space can be resident.
+const CAP_KB: u64 = 384 << 10;
+
+/// `capped` says which nodes run under `ulimit -v`.
+fn start(capped: &[bool], flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(capped.len(), &[&["--cluster-enabled", "no"], flags].concat());
+    for (node, is_capped) in cluster.nodes.iter_mut().zip(capped) {
+        if *is_capped {
+            let script = format!("ulimit -v {CAP_KB} && exec \"$@\"");
+            node.program.splice(..0, ["sh".to_owned(), "-c".to_owned(), script, "sh".to_owned()]);
+        }
+        node.start();
+    }
+    cluster.wait_ready();
+    cluster
+}
+
+fn call(connection: &mut Connection, request: &str) -> String {
+    connection.set_timeout(Duration::from_secs(60));
+    connection.call(&request.split(' ').collect::<Vec<_>>()).expect("a reply").text()
+}
+
+fn items(prefix: &str, count: usize) -> String {
+    (0..count).map(|number| format!("{prefix}{number}")).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
+    let mut cluster = start(&[false, false, true], &[]);
+    let mut connection = cluster.nodes[0].connect();
+    assert_eq!(call(&mut connection, "BF.RESERVE f 0.01 30000 EXPANSION 32768"), "OK");
+    call(&mut connection, &format!("BF.MADD f {}", items("a", 31_000)));
+    assert_eq!(call(&mut connection, &format!("JSON.SET d $ [{}0]", "0,".repeat(20_000))), "OK");
+    assert_eq!(call(&mut connection, "SETRANGE zeros 400000000 x"), "400000001");
+    let oversized = [
+        format!("BF.MADD f {}", items("b", 100_000)),
+        format!("JSON.SET d $[*] \"{}\"", "x".repeat(12_000)),
+        "BITOP NOT ones zeros".to_owned(),
+    ];
+    for (node, request) in cluster.nodes.iter().zip(&oversized) {
+        let mut connection = node.connect();
+        assert_eq!(call(&mut connection, request), NO_MEMORY, "{request:.30}");
+        assert_eq!(call(&mut connection, "MULTI"), "OK");
+        ["INCR n", request].iter().for_each(|queued| assert_eq!(call(&mut connection, queued), "QUEUED"));
+        assert_eq!(call(&mut connection, "EXEC"), NO_MEMORY, "{request:.30}");
+    }
+    let script = "redis.call('INCR', 'n') return redis.call('BITOP', 'NOT', 'ones', 'zeros')";
+    assert_eq!(connection.call(&["EVAL", script, "1", "n"]).expect("a reply").text(), NO_MEMORY);
+
+    // The commands around a refused one run once and in order, and its size may come from the one ahead of it.
+    let pipeline = ["INCR n", "RENAME zeros moved", "BITOP NOT ones moved", "GET n", "INCR n", "EXISTS ones"];
+    for (round, node) in (0..).zip(&cluster.nodes) {
+        let mut connection = node.connect();
+        let requests = pipeline.map(|request| encode(&request.split(' ').collect::<Vec<_>>()));
+        connection.send_raw(&requests.concat()).expect("sends");
+        let replies = pipeline.map(|_| connection.receive().expect("a reply").text());
+        let [first, second] = [2 * round + 1, 2 * round + 2].map(|count| count.to_string());
+        assert_eq!(replies, [&first, "OK", NO_MEMORY, &first, &second, "0"]);
+        assert_eq!(call(&mut connection, "RENAME moved zeros"), "OK");
+    }
+
+    // The quick bound of this write is far too high, but the write itself fits.
+    assert_eq!(call(&mut connection, &format!("JSON.SET d $[0,1] \"{}\"", "x".repeat(100_000))), "OK");
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    assert_eq!(call(&mut cluster.nodes[2].connect(), "GET n"), "6");
+    assert!(cluster.nodes.iter_mut().all(|node| !node.has_ended()));
+}
+
+#[test]
+fn a_node_without_maxmemory_fills_up_refuses_and_recovers_after_a_deletion() {
+    let mut cluster = start(&[true], &[]);
+    let mut connection = cluster.nodes[0].connect();
+    assert_eq!(call(&mut connection, "SETRANGE zeros 4000000 x"), "4000001");
+    let mut fill = |number: usize| call(&mut connection, &format!("BITOP NOT k{number} zeros"));
+    let stored = (0..100).take_while(|number| fill(*number) != NO_MEMORY).count();
+    assert!((15..50).contains(&stored), "{stored} values of 4 MB");
+    assert_eq!(call(&mut connection, "DEL k0 k1 k2 k3 k4 k5"), "6");
+    let is_stored = || call(&mut connection, "BITOP NOT k0 zeros") == "4000001";
+    eventually(Duration::from_secs(20), || "room after a deletion".to_owned(), is_stored);
+    assert!(!cluster.nodes[0].has_ended());
+}
+
+#[test]
+fn a_string_larger_than_the_node_goes_through_a_snapshot() {
+    let mut cluster = start(&[true], &["--log-bytes-max", "1mb"]);
+    let mut connection = cluster.nodes[0].connect();
+    let edits =
+        ["SETRANGE sparse 500000000 z", "SETRANGE sparse 131071 ab", "SETBIT blank 80000000 0", "EXPIRE sparse 900"];
+    edits.iter().for_each(|edit| drop(call(&mut connection, edit)));
+    let whole = format!("{}end", "x".repeat(3_000_000));
+    let has_snapshot = || {
+        call(&mut connection, &format!("SET whole {whole}"));
+        cluster.nodes[0].log().matches("wrote a snapshot").count() > 1
+    };
+    eventually(Duration::from_secs(60), || "two snapshots".to_owned(), has_snapshot);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let mut connection = cluster.nodes[0].connect();
+    for (request, expected) in [
+        ("GETRANGE sparse 131070 131073", "\0ab\0"),
+        ("GETRANGE sparse 499999999 -1", "\0z"),
+        ("STRLEN blank", "10000001"),
+        ("PERSIST sparse", "1"),
+        ("GET whole", &whole),
+    ] {
+        assert!(call(&mut connection, request) == expected, "{request}");
+    }
+}
+
+#[test]
+fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
+    let cluster = start(&[true], &["--maxmemory", "130mb", "--maxmemory-policy", "allkeys-random"]);
+    let mut connection = cluster.nodes[0].connect();
+    for number in 0..40 {
+        call(&mut connection, "SETRANGE zeros 3000000 x");
+        call(&mut connection, &format!("BITOP NOT k{number} zeros"));
+    }
+    // The result fits below `maxmemory`, but a second buffer of its size is needed for a moment.
+    let is_stored = || {
+        call(&mut connection, "SETRANGE wide 12000000 x");
+        call(&mut connection, "BITOP ONE result wide wide") == "12000001"
+    };
+    eventually(Duration::from_secs(60), || "room by eviction".to_owned(), is_stored);
+    assert_ne!(call(&mut connection, "DBSIZE"), "43");
+}
+
+#[test]
+fn padded_replies_stay_within_the_limit_of_clients() {
+    let cluster = start(&[true], &["--maxmemory-clients", "32mb"]);
+    let mut connection = cluster.nodes[0].connect();
+    assert_eq!(call(&mut connection, &format!("JSON.SET d $ [{}0]", "0,".repeat(19_999))), "OK");
+    let get = |indent_bytes: usize| {
+        let mut connection = cluster.nodes[0].connect();
+        connection.set_timeout(Duration::from_secs(60));
+        connection.call(&["JSON.GET", "d", "INDENT", &" ".repeat(indent_bytes), "."]).expect("a reply")
+    };
+    assert!(get(20_000).text().ends_with("above maxmemory-clients"));
+    std::thread::scope(|scope| {
+        for reader in [(); 8].map(|()| scope.spawn(|| get(1400))) {
+            let reply = reader.join().expect("the reader ends");
+            assert!(matches!(reply, Reply::Bulk(text) if text.len() == 20_000 * 1402 + 1));
+        }
+    });
+}
