@@ -280,7 +280,7 @@ struct SetGroupsFlags {
 struct ResetGroupsFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Reset the groups and delete their keys. Needs --groups.
+    /// Reset the groups and delete their keys. Without --groups, that is all groups that are lost now.
     #[arg(long)]
     yes: bool,
     /// The groups that were listed without --yes, separated by commas. Nothing is reset unless just these are lost.

@@ -42,14 +42,17 @@ fn preview_text(status: &ClusterStatus, lost: &[GroupStatus]) -> String {
 /// Resets the lost groups, and waits until their slots are served again.
 ///
 /// § `confirmed` must name just the lost groups. A group that was lost after the preview has not had its keys saved.
-/// Group numbers are never reused, so an old command line cannot confirm a later loss.
+/// Group numbers are never reused, so an old command line cannot confirm a later loss. Scripts for release 0.3 name no
+/// groups, and reset all that are lost.
 pub fn reset(mut members: Members, confirmed: &[u32]) -> Result<String, String> {
     let (status, lost) = find(&mut members)?;
     if lost.is_empty() {
         return Err(NONE_LOST.to_owned());
     }
     check_stopped(&status, &lost, members.access())?;
-    if confirmed.iter().collect::<BTreeSet<_>>() != lost.iter().map(|group| &group.id).collect() {
+    if !confirmed.is_empty()
+        && confirmed.iter().collect::<BTreeSet<_>>() != lost.iter().map(|group| &group.id).collect()
+    {
         let preview = preview_text(&status, &lost);
         return Err(format!("--groups must name just the groups that are lost now.\n{}", preview.trim_end()));
     }

@@ -55,11 +55,7 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
     assert_eq!(["1 2", "400 1"].map(|words| say(asked, &format!("CLUSTER KVORUM MOVE {words}"))), ["OK"; 2]);
 
     assert!(told.ends_with("--yes --groups 1\n"), "{told}");
-    for words in [
-        &["reset-groups", "--yes"][..],
-        &["reset-groups", "--yes", "--groups", "2"],
-        &["reset-groups", "--yes", "--groups", "1,2"],
-    ] {
+    for words in [&["reset-groups", "--yes", "--groups", "2"], &["reset-groups", "--yes", "--groups", "1,2"]] {
         let refusal = operate(asked, words).unwrap_err();
         assert!(refusal.contains("Nothing was changed") && refusal.contains("--yes --groups 1"), "{refusal}");
     }
