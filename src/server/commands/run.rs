@@ -1,6 +1,8 @@
 //! Which function answers which command, and when: inline or as a barrier. Hot path: PING.
 
-use crate::command::{self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError, modules_reply};
+use crate::command::{
+    self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError, command_reply_with, modules_reply,
+};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
@@ -89,9 +91,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         }
         NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
-        NodeCommand::Command(which) => {
-            command::command_reply_with(&context.shared.command_names, which, args, context.reply)
-        }
+        NodeCommand::Command(which) => command_reply_with(&context.shared.command_names, which, args, context.reply),
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,
         NodeCommand::Clusterscan => scan::clusterscan(args, context).await,
