@@ -40,8 +40,8 @@ pub use table::{BufferLimit, ConfigTable, Tunables};
 pub use time_span::TimeSpan;
 pub use tls::{TlsAuthClients, TlsProtocols};
 pub(crate) use translate::Files;
+pub(crate) use units::trim_zone;
 pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
     Storage, Supervised, YesNo,
 };
-pub(crate) use zone::trim_zone;

@@ -1,5 +1,7 @@
 //! What `availability-zone` may be.
 
+use crate::config::units::trim_zone;
+
 const ZONE_BYTES_MAX: usize = 255;
 
 /// The name appears in the lines of INFO and in operators' terminals, so it has no control characters.
@@ -8,13 +10,6 @@ pub(super) fn parse_zone(text: &str) -> Result<String, String> {
         return Err(format!("a zone's name has at most {ZONE_BYTES_MAX} bytes and no control characters"));
     }
     Ok(trim_zone(text).to_owned())
-}
-
-/// § Removes white space and invisible marks from both ends of a name. Names that look alike must be one zone, or a
-/// group would seem to be spread while its majority is in one place.
-pub(crate) fn trim_zone(name: &str) -> &str {
-    let is_invisible = |c| matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
-    name.trim_matches(|c: char| c.is_whitespace() || is_invisible(c))
 }
 
 #[cfg(test)]
