@@ -1,7 +1,7 @@
 //! The proxies that the topology lists, and the tags that keep client ids unique among servers and proxies.
 //!
-//! § Proxies are kept apart from [`Topology::nodes`]. Placement, quorums, the feature level and the views of cluster
-//! clients read only that map, so none of them can count a proxy or give it a replica.
+//! § Proxies are kept apart from [`Topology::nodes`]. Placement, quorums and the views of cluster clients read only
+//! that map, so none of them can count a proxy or give it a replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

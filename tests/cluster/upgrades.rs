@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::failures::{Written, check_nothing_lost, write_at_ease};
 use super::growing::{AT_EASE, LIMIT, address, operate};
 use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, encode, eventually};
+use super::proxy::{prepare_proxy, wait_for_reply};
 use super::stored_data::{check_keys, read, unpack};
 use super::typed_load::TypedLoad;
 
@@ -311,6 +312,24 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
             cluster.nodes.iter_mut().for_each(Node::kill);
         }
     }
+}
+
+#[test]
+fn the_level_waits_for_a_proxy_of_the_earlier_release() {
+    let mut cluster = Cluster::prepare(1, &["--cluster-enabled", "no"]);
+    start_as(&mut cluster.nodes[0], Build::Release03);
+    cluster.wait_ready();
+    let mut proxy = prepare_proxy(&cluster, &[]);
+    start_as(&mut proxy, Build::Release03);
+    super::settings::wait_ready(&proxy);
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    start_as(&mut cluster.nodes[0], Build::Current);
+    // With an expiry, to let the time pass in which the level would rise.
+    wait_for_reply(&proxy, "SET k v PX 2000", "OK");
+    wait_for_reply(&proxy, "EXISTS k", "0");
+    assert_eq!(level_at(&cluster.nodes[0]), 3);
+    assert_eq!(proxy.stop(), Some(0));
+    wait_for_latest_level(&cluster);
 }
 
 #[test]

@@ -415,12 +415,15 @@ impl Replication {
         Some(self.level_known_to_all(&topology)).filter(|level| *level > topology.level())
     }
 
-    /// § Only a connected node counts. A node that is away may come back with the older release.
+    /// § Only a connected node counts. A node that is away may come back with the older release. Proxies count too,
+    /// because a proxy stops at a level that it does not know. Only servers are connected to them.
     fn level_known_to_all(&self, topology: &Topology) -> u16 {
         let levels = self.levels.lock().clone();
         let known = |node: &NodeId| levels.get(node).copied().filter(|level| self.transport.carries(*node, *level));
         let peers = topology.nodes().keys().filter(|node| **node != self.node);
-        peers.map(|node| known(node).unwrap_or(0)).fold(known_level(), u16::min)
+        let carried = |proxy: &NodeId| (0..=known_level()).rfind(|level| self.transport.carries(*proxy, *level));
+        let proxies = topology.proxies().keys().filter(|_| !self.is_proxy());
+        peers.map(known).chain(proxies.map(carried)).map(Option::unwrap_or_default).fold(known_level(), u16::min)
     }
 
     /// Waits, at most until `deadline`, while every node knows a higher feature level than this node writes with. The
