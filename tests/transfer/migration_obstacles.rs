@@ -165,4 +165,9 @@ fn a_sentinel_neither_closes_clients_nor_restarts_an_abandoned_migration() {
     follow(&cluster.nodes[0], ports[0]);
     say(sentinel, &reconfigure);
     assert!(say(client, "ROLE").starts_with(&format!("slave 127.0.0.1 {} ", ports[1])));
+    // It may not take the cluster away from another source.
+    let Some(other) = start_oracle("redis-server", &[]) else { return };
+    follow(&cluster.nodes[0], other.port());
+    await_info(&cluster.nodes[0], "master_link_status:up");
+    assert!(say(sentinel, &reconfigure).contains("SENTINEL RESET"));
 }

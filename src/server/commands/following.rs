@@ -1,5 +1,6 @@
 //! REPLICAOF, and the settings that say how to log in to the source.
 
+use crate::cluster::LinkState;
 use crate::command::WireError;
 use crate::protocol::Args;
 use crate::raft::{FollowChange, FollowSource};
@@ -12,9 +13,12 @@ const LOGIN_BYTES_MAX: usize = 16 << 10;
 
 pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     // § A source's Sentinels remember the cluster as a replica after a migration is abandoned. They may name a new
-    // primary while the cluster follows, but must not make it follow again.
-    if context.session.client.names().is_sentinel() && context.shared.replication.follow_status().await.is_none() {
-        return WireError::FromSentinel.reply(context.reply);
+    // primary when the link is down, but must not make the cluster follow again, or leave a source that works.
+    if context.session.client.names().is_sentinel() {
+        let status = context.shared.replication.follow_status().await;
+        if status.is_none_or(|status| status.link.state != LinkState::Connecting) {
+            return WireError::FromSentinel.reply(context.reply);
+        }
     }
     match parse_replica_of(&args.behind(1), context.shared) {
         Err(error) => error.reply(context.reply),

@@ -10,6 +10,9 @@ use crate::config::HostPort;
 use crate::transfer::error::TransferError;
 
 pub const NOT_CUT_OVER: &str = "Nothing was cut over, and the source goes on as it was.";
+const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy, and a source that comes back empty \
+                         would empty it too. To keep the copy, wait until the cluster no longer answers LOADING, and \
+                         send it REPLICAOF NO ONE and nothing else.";
 const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
                        instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE and CONFIG \
                        REWRITE to the source.";
@@ -49,7 +52,8 @@ impl Attempt {
                  command again."
             ),
             Some(Some(_)) => format!(
-                "The cluster still follows, and refuses writes. Remove the cause and run this command again.\n{}",
+                "The cluster still follows, and refuses writes. Remove the cause and run this command again.\n\
+                 {ONLY_COPY}\n{}",
                 self.way_back(node)
             ),
             None => format!("The cluster may still follow. Run this command again.\n{}", self.way_back(node)),
