@@ -1,5 +1,7 @@
 //! What a reader sees of one key.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
@@ -138,6 +140,11 @@ impl<'a> Entry<'a> {
         if !time.marking.untouched {
             self.bucket.context.marks.note_read(&self.record.mark, self.address(), time);
         }
+    }
+
+    /// Notes that the value is about to be stored under another key too, where it will share this one's memory.
+    pub(crate) fn note_shared(&self) {
+        self.bucket.context.shared_bytes.fetch_add(self.memory_bytes() as u64, Relaxed);
     }
 
     /// Notes an access in any case.

@@ -270,6 +270,15 @@ impl Keyspace {
         self.spare_bytes.load(Relaxed)
     }
 
+    /// At most so many of [`Self::bytes`] belong to copies that still share their sources' memory.
+    pub(crate) fn shared_bytes_max(&self) -> u64 {
+        self.context.shared_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn note_shared(&self, bytes: usize) {
+        self.context.shared_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
     pub(crate) fn set_spare_bytes(&self, bytes: u64) {
         self.spare_bytes.store(bytes, Relaxed);
     }

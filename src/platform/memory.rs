@@ -20,7 +20,9 @@ pub fn memory_bytes_max() -> Option<u64> {
 /// The resident size at which this process fails: [`memory_bytes_max`], or what fits into its address space.
 pub(crate) fn resident_bytes_max() -> Option<u64> {
     let of_address_space = getrlimit(Resource::As).current.map(resident_in_address_space);
-    memory_bytes_max().into_iter().chain(of_address_space).min()
+    // Tests may not be allowed to make a cgroup, so a build with debug assertions can pretend to have one.
+    let pretended = cfg!(debug_assertions).then(|| std::env::var("_KVORUM_RESIDENT_BYTES_MAX").ok()?.parse().ok());
+    memory_bytes_max().into_iter().chain(of_address_space).chain(pretended.flatten()).min()
 }
 
 /// The program and the threads' stacks take address space, the allocator reserves it 128 MiB at a time, and some of its

@@ -48,6 +48,21 @@ fn an_ordinary_regular_expression_can_search_megabytes_of_strings() {
 }
 
 #[test]
+fn a_command_with_many_keys_pays_for_its_pattern_once() {
+    let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
+    let (path, keys) = (r#"$[?(@.m=~"(?i)^[a-z]+@[a-z.]+$")].n"#, (0..3000).map(|key| format!("u{key}")));
+    let set_all = |path: &str, value: &str| {
+        let triples = keys.clone().flat_map(|key| [key, path.to_owned(), value.to_owned()]);
+        cluster.nodes[0].connect().call(&["JSON.MSET".to_owned()].into_iter().chain(triples).collect::<Vec<_>>())
+    };
+    assert_eq!(set_all("$", r#"[{"m":"Bob@ex.org","n":0}]"#).unwrap().text(), "OK");
+    assert_eq!(set_all(path, "1").unwrap().text(), "OK");
+    let request: Vec<String> = ["JSON.MGET".to_owned()].into_iter().chain(keys).chain([path.to_owned()]).collect();
+    let reply = cluster.nodes[0].connect().call(&request).unwrap();
+    assert!(reply.items().len() == 3000 && reply.items().iter().all(|found| found.text() == "[1]"));
+}
+
+#[test]
 fn arrtrim_moves_bounds_before_the_start_to_the_first_element() {
     let cluster = Cluster::start(1, PLAIN);
     for (bounds, kept) in [("0 -9", "[1]"), ("-9 1", "[1,2]"), ("1 -9", "[]"), ("2 9", "[3]"), ("9 9", "[]")] {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::harness::{Cluster, Connection, Reply, encode, eventually};
 
 const NO_MEMORY: &str = "OOM command not allowed when it may need more memory than a node has left.";
-/// About 170 MB of this address space can be resident.
+/// About 185 MB of this address space can be resident.
 const CAP_KB: u64 = 384 << 10;
 
 /// `capped` says which nodes run under `ulimit -v`.
@@ -90,6 +90,34 @@ fn a_node_without_maxmemory_fills_up_refuses_and_recovers_after_a_deletion() {
 }
 
 #[test]
+fn a_full_node_refuses_large_requests_and_deliveries_that_add_up() {
+    let mut cluster = start(&[true], &[]);
+    let mut connection = cluster.nodes[0].connect();
+    let script = "for n = 1, 2000 do redis.call('XADD', KEYS[1], '*', 'f', n) end \
+                  for n = 1, 900 do redis.call('XGROUP', 'CREATE', KEYS[1], n, 0) end";
+    assert_eq!(connection.call(&["EVAL", script, "1", "s"]).expect("a reply").text(), "(nil)");
+    assert_eq!(call(&mut connection, "SETRANGE zeros 1000000 x"), "1000001");
+    assert!((0..400).any(|number| call(&mut connection, &format!("BITOP NOT k{number} zeros")) == NO_MEMORY));
+    assert_eq!(call(&mut connection, &format!("SET large {}", "x".repeat(90_000_000))), NO_MEMORY);
+    let is_refused = |group| call(&mut connection, &format!("XREADGROUP GROUP {group} c STREAMS s >")) == NO_MEMORY;
+    assert!((1..=900).any(is_refused));
+    assert_eq!(call(&mut connection, "DEL s"), "1");
+    assert!(!cluster.nodes[0].has_ended());
+}
+
+#[test]
+fn copies_count_although_they_share_memory_until_a_restart() {
+    let cluster = start(&[true], &[]);
+    let mut connection = cluster.nodes[0].connect();
+    assert_eq!(call(&mut connection, "SETRANGE zeros 4000000 x"), "4000001");
+    assert_eq!(call(&mut connection, "BITOP NOT k zeros"), "4000001");
+    (0..20).for_each(|number| assert_eq!(call(&mut connection, &format!("COPY k c{number}")), "1"));
+    let mut fill = |number: usize| call(&mut connection, &format!("BITOP NOT k{number} zeros"));
+    let stored = (0..100).take_while(|number| fill(*number) != NO_MEMORY).count();
+    assert!(stored < 28, "{stored} values of 4 MB beside 84 MB");
+}
+
+#[test]
 fn a_string_larger_than_the_node_goes_through_a_snapshot() {
     let mut cluster = start(&[true], &["--log-bytes-max", "1mb"]);
     let mut connection = cluster.nodes[0].connect();
@@ -119,19 +147,23 @@ fn a_string_larger_than_the_node_goes_through_a_snapshot() {
 
 #[test]
 fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
-    let cluster = start(&[true], &["--maxmemory", "130mb", "--maxmemory-policy", "allkeys-random"]);
+    // `maxmemory` itself evicts nothing here.
+    let mut cluster =
+        Cluster::prepare(1, &["--cluster-enabled", "no", "--maxmemory", "1gb", "--maxmemory-policy", "allkeys-random"]);
+    cluster.nodes[0].set_environment("_KVORUM_RESIDENT_BYTES_MAX", "200000000");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
     let mut connection = cluster.nodes[0].connect();
-    for number in 0..40 {
-        call(&mut connection, "SETRANGE zeros 3000000 x");
-        call(&mut connection, &format!("BITOP NOT k{number} zeros"));
-    }
-    // The result fits below `maxmemory`, but a second buffer of its size is needed for a moment.
+    assert_eq!(call(&mut connection, "SETRANGE zeros 3000000 x"), "3000001");
+    (0..45).for_each(|number| assert_eq!(call(&mut connection, &format!("BITOP NOT k{number} zeros")), "3000001"));
+    // The source may be evicted too. Beside the result, a second buffer of its size is needed for a moment.
     let is_stored = || {
-        call(&mut connection, "SETRANGE wide 12000000 x");
-        call(&mut connection, "BITOP ONE result wide wide") == "12000001"
+        call(&mut connection, "SETRANGE wide 30000000 x");
+        call(&mut connection, "BITOP ONE result wide wide") == "30000001"
     };
     eventually(Duration::from_secs(60), || "room by eviction".to_owned(), is_stored);
-    assert_ne!(call(&mut connection, "DBSIZE"), "43");
+    let key_count: usize = call(&mut connection, "DBSIZE").parse().unwrap();
+    assert!((20..48).contains(&key_count), "{key_count} keys");
 }
 
 #[test]
@@ -145,6 +177,9 @@ fn padded_replies_stay_within_the_limit_of_clients() {
         connection.call(&["JSON.GET", "d", "INDENT", &" ".repeat(indent_bytes), "."]).expect("a reply")
     };
     assert!(get(20_000).text().ends_with("above maxmemory-clients"));
+    let padded = format!("JSON.GET d INDENT {} .", "_".repeat(20_000));
+    assert_eq!(["MULTI", &padded].map(|request| call(&mut connection, request)), ["OK", "QUEUED"]);
+    assert!(call(&mut connection, "EXEC").contains("above maxmemory-clients"));
     std::thread::scope(|scope| {
         for reader in [(); 8].map(|()| scope.spawn(|| get(1400))) {
             let reply = reader.join().expect("the reader ends");

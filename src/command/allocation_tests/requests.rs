@@ -49,7 +49,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "INCRBY|DECRBY|INCRBYFLOAT|DELIFEQ|EXPIRE|PEXPIRE|EXPIREAT|PEXPIREAT|MOVE @s|@n 9",
             "SETRANGE @s|@zeros|@new 0|100000|60000000 x|~2000000",
             "SETBIT @s|@zeros|@new 7|4000000000 1",
-            "BITFIELD @s|@zeros|@new *60(SET u8 #000000 1)",
+            "BITFIELD @s|@zeros|@new *60(SET u8 1#000000 1)",
             "BITOP NOT @new @s|@zeros",
             "BITOP ONE|XOR @new @s @zeros",
             "DEL|UNLINK @s *20000(@k#)",
@@ -148,8 +148,8 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
         &[
             "XADD @x * ~2000000|f ~2000000",
             "XADD @x * *20000(f# v)",
-            "XADD @x IDMP ~1000000 ~1000000 * f v",
-            "XIDMPRECORD @x ~1000000 ~1000000 15-1",
+            "XADD @x IDMP ~200 ~200 * f v",
+            "XIDMPRECORD @x ~200 ~200 15-1",
             "XADD @x ACKED|DELREF MAXLEN 0 * f v",
             "XTRIM @x MAXLEN 0 ACKED|DELREF|KEEPREF",
             "XSETID @x 99999999-0",
@@ -198,6 +198,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "JSON.SET @new $ [*20000(0,)0] ; JSON.SET @new $[*] \"~200\"",
             "JSON.MSET @a $[*] \"~100\" @o $[*].n 1000000",
             "JSON.MSET *3000(@k# $ 1)",
+            "JSON.MSET *2000(@o $[#].more 1)",
             "JSON.ARRAPPEND @o $[*].l|$[0].l *50(1)",
             "JSON.ARRINSERT @a $ 0 *30000(1)",
             "JSON.STRAPPEND @t|@o $..s|$[\"s\",\"s\",\"s\"] \"~60\"",
@@ -243,7 +244,7 @@ fn write_out(mut template: &str, number: usize, text: &mut String) {
         let digits = template[1..].bytes().take_while(u8::is_ascii_digit).count();
         let (count, rest) = (template[1..=digits].parse().unwrap_or(0), &template[1 + digits..]);
         template = match letter {
-            '~' => {
+            '~' if digits > 0 => {
                 text.push_str(&"x".repeat(count));
                 rest
             }

@@ -56,4 +56,7 @@ pub enum JsonError {
     /// Our own.
     #[error("ERR the reply would be far larger than its document, and above maxmemory-clients")]
     ReplyTooLarge,
+    /// Our own.
+    #[error("OOM the node has no memory left for this reply")]
+    NoMemory,
 }

@@ -344,6 +344,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         }
     }
 
+    /// Notes that a value of this size, which is about to be stored, may share the memory of another.
+    pub(crate) fn note_shared(&self, bytes: usize) {
+        self.buckets.keyspace().note_shared(bytes);
+    }
+
     /// The database that keys are looked up in.
     pub fn database(&self) -> u8 {
         self.database

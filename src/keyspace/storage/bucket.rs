@@ -44,6 +44,8 @@ pub struct Context {
     pub expired: AtomicU64,
     pub expired_fields: AtomicU64,
     pub evicted: AtomicU64,
+    /// The sum of all values that were stored as copies of others.
+    pub shared_bytes: AtomicU64,
 }
 
 /// How much one database of a bucket holds.
@@ -118,6 +120,7 @@ impl Context {
             expired: AtomicU64::new(0),
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
+            shared_bytes: AtomicU64::new(0),
         }
     }
 

@@ -71,8 +71,9 @@ impl Proposer {
     /// proposer has waited for them (`room.rs`).
     pub(super) fn allowance(&self) -> Allowance {
         let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
+        let reply_bytes = memory.evaluated_reply_bytes_max();
         if limit_bytes == 0 {
-            return Allowance { entry_bytes: u64::MAX, request_bytes: u64::MAX };
+            return Allowance { entry_bytes: u64::MAX, request_bytes: u64::MAX, reply_bytes };
         }
         let demand = memory.demand(self.state.id, 0);
         let evictable_bytes = if demand.has_help { limit_bytes } else { demand.evictable_bytes };
@@ -80,6 +81,7 @@ impl Proposer {
         Allowance {
             entry_bytes: limit_bytes / UNANNOUNCED_PART,
             request_bytes: room_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
+            reply_bytes,
         }
     }
 }

@@ -130,17 +130,18 @@ impl Proposer {
         }
         let fitting = self.measure(leadership, submissions, index).await?;
         let op = Outline::all(submissions[index].chunk.op_bytes()).next().expect("the chunk has an op");
-        let (peak, mut may_evict) = (fitting.peak, true);
-        let own_room = |room: Room| room.for_op(op).for_built_entry(peak.logged_bytes);
+        let (peak, mut may_evict, mut has_evicted) = (fitting.peak, true, false);
+        let own_room = |room: Room| room.for_built_entry(peak.logged_bytes);
+        let admits = |room: Room| own_room(room).admits(op, Peak::default(), peak);
         loop {
-            if own_room(self.room()).fits(peak) {
+            if admits(self.room()) {
                 let claim = self.claim(peak).await?;
-                if own_room(self.room()).fits(peak) {
+                if admits(self.room()) {
                     return Some(Some(Load::new(fitting, claim)));
                 }
             } else if std::mem::take(&mut may_evict) && self.evict_for(leadership, own_room(self.room()), peak).await? {
-                *wait = Wait::new();
-            } else if wait.is_over() || !own_room(self.room()).may_fit_soon(peak) {
+                (*wait, has_evicted) = (Wait::new(), true);
+            } else if wait.is_over() || !(has_evicted || own_room(self.room()).may_fit_soon(peak)) {
                 return Some(None);
             }
             self.look_again(wait).await?;
@@ -219,8 +220,9 @@ impl Proposer {
     /// The other commands get empty replies, and are sent again.
     fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
         let (room, mut forecast) = (self.room(), Forecast::new(self.level(), []));
-        let mut is_misfit =
-            |op: &Outline<'_>| !can_be_measured(*op) && !room.for_op(*op).fits(forecast.add(*op, &self.state.keyspace));
+        let mut is_misfit = |op: &Outline<'_>| {
+            !can_be_measured(*op) && !room.admits(*op, Peak::default(), forecast.add(*op, &self.state.keyspace))
+        };
         let mut refused_count = 1 + Outline::all(chunk.op_bytes()).skip(1).take_while(&mut is_misfit).count();
         let (mut reply, mut ends) = (Reply::new(chunk.protocol), Vec::new());
         for item in chunk.items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))) {

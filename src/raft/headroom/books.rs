@@ -17,6 +17,11 @@ use crate::raft::headroom::room::{RESERVE_BYTES_MIN, Room, needed_bytes, signed}
 const AGE_MAX: Duration = Duration::from_secs(3);
 /// Writes leave this part of a limit unused, for the log, clients and errors of measurement.
 const RESERVE_PART: u64 = 32;
+/// Under `maxmemory`, entries up to this size may use all of the reserve but this last part.
+const SMALL_BYTES_MAX: i64 = 8 << 20;
+const LAST_RESERVE_BYTES: i64 = 1 << 20;
+/// The most of a limit that a large request leaves free for other large requests.
+const MARGIN_PART: u64 = 4;
 /// When the memory beside the data has changed by this much, some of it may be freed within `SETTLING`.
 const UNSETTLED_BYTES: u64 = 8 << 20;
 const SETTLING: Duration = Duration::from_secs(2);
@@ -31,7 +36,9 @@ pub(crate) struct Figures {
     pub limit_bytes: u64,
     pub resident_bytes: u64,
     /// The largest block that the node can allocate, if its address space is limited.
-    block_bytes: Option<u64>,
+    pub block_bytes: Option<u64>,
+    /// `maxmemory` keeps the data below the limit.
+    pub has_maxmemory: bool,
     /// The data of each replica at the same moment.
     pub groups: Vec<(GroupId, u64)>,
     claims: Claims,
@@ -72,8 +79,12 @@ impl Figures {
         if resident_bytes == 0 { Self { resident_bytes: figures.data_bytes(), ..figures } } else { figures }
     }
 
-    pub fn with_block_bytes(self, block_bytes: Option<u64>) -> Self {
-        Self { block_bytes, ..self }
+    /// § Copies that share their sources' memory do not show in the resident size, but a restart from a snapshot needs
+    /// that memory. So it counts as resident already. At most `shared_bytes` of the data are such copies.
+    pub fn with_shared(self, shared_bytes: u64) -> Self {
+        let loaded_bytes = self.data_bytes().saturating_add(self.data_bytes() / 16).saturating_add(RESERVE_BYTES_MIN);
+        let unshared_bytes = loaded_bytes.min(self.resident_bytes.saturating_add(shared_bytes));
+        Self { resident_bytes: self.resident_bytes.max(unshared_bytes), ..self }
     }
 
     fn data_bytes(&self) -> u64 {
@@ -97,15 +108,19 @@ impl Figures {
         let beside = |bytes: u64| usable_bytes.saturating_sub(signed(bytes));
         // A bound does not say how its bytes are divided, so they have to fit in one block.
         let in_block = |bytes: u64| signed(bytes).saturating_sub_unsigned(claimed_bytes.unwrap_or(0));
-        let free_bytes = beside(used_bytes).min(self.block_bytes.map_or(i64::MAX, in_block));
+        // Under `maxmemory` small writes cannot add up, so they go on until hardly any of the reserve is left.
+        let to_limit = signed(self.limit_bytes).saturating_sub(signed(used_bytes)) - LAST_RESERVE_BYTES;
+        let small_bytes = if self.has_maxmemory { to_limit.min(SMALL_BYTES_MAX) } else { i64::MIN };
+        let free_bytes = beside(used_bytes).max(small_bytes).min(self.block_bytes.map_or(i64::MAX, in_block));
+        // Half of the memory is left to claims, and to what the peers have not heard yet.
+        let share_bytes = (free_bytes / (2 * self.groups.len().max(1)) as i64).max(small_bytes.min(free_bytes) / 2);
         Room {
             local_bytes: free_bytes,
             remote_bytes: i64::MAX,
-            beside_data_bytes: beside(data_bytes),
+            margin_bytes_max: self.limit_bytes / MARGIN_PART,
             // Growth may turn out to be zeros or shared copies, which take no memory.
             hoped_bytes: beside(data_bytes.min(self.resident_bytes)),
-            // Half of the memory is left to claims, and to what the peers have not heard yet.
-            share_bytes: free_bytes.max(0).unsigned_abs() / (2 * self.groups.len().max(1)) as u64,
+            share_bytes: share_bytes.max(0).unsigned_abs(),
             is_settling: self.is_settling || claimed_bytes.is_some() || grown_bytes >= UNSETTLED_BYTES,
         }
     }
@@ -121,6 +136,11 @@ impl Headroom {
         holders.fold(own, |room, peer| room.with_peer(peer.room(group, &local_bytes)))
     }
 
+    /// The room on this node alone.
+    pub fn local_room(&self) -> Room {
+        self.books.lock().local_room()
+    }
+
     /// Takes a measurement of this node. Returns the memory that each replica may use for optional copies.
     pub fn measure(&self, figures: Figures) -> u64 {
         let (mut books, now) = (self.books.lock(), Instant::now());
@@ -134,7 +154,7 @@ impl Headroom {
         books.peers.retain(|_, (heard, _)| now < *heard + AGE_MAX);
         books.peer_claims.retain(|_, (heard, _)| now < *heard + AGE_MAX);
         books.collect_claims();
-        if books.own.limit_bytes == 0 { u64::MAX } else { books.own.room(GroupId(u32::MAX), &|_| None).share_bytes }
+        books.local_room().share_bytes
     }
 
     /// Whether this node should return its free memory to the system without delay.
@@ -180,6 +200,11 @@ impl Headroom {
 }
 
 impl Books {
+    fn local_room(&self) -> Room {
+        // No group has this number, so all claims count.
+        if self.own.limit_bytes == 0 { Room::UNLIMITED } else { self.own.room(GroupId(u32::MAX), &|_| None) }
+    }
+
     fn collect_claims(&mut self) {
         let own = self.own_claims.iter().map(|(group, bytes)| (*group, *bytes));
         let claims: Claims = own.chain(self.peer_claims.values().flat_map(|(_, claims)| claims).copied()).collect();
@@ -243,15 +268,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_node_takes_small_deletions_and_shared_copies_count_in_full() {
+    async fn a_full_node_takes_deletions_and_bounded_writes_and_shared_copies_count_in_full() {
         let headroom = Headroom::default();
         headroom.measure(node(510));
         let room = headroom.room(GROUPS[0], |_| None);
         assert!(!room.fits(Peak::default()) && room.for_freeing().fits(Peak::working(MB)));
         assert!(!room.for_freeing().fits(Peak::working(50 * MB)));
 
-        headroom.measure(node(50));
-        let (room, copy) = (headroom.room(GROUPS[0], |_| None), Peak { shared_bytes: 350 * MB, ..Peak::default() });
-        assert!(room.fits(Peak::keeping(350 * MB)) && !room.fits(copy));
+        headroom.measure(Figures { has_maxmemory: true, ..node(510) });
+        assert!(headroom.room(GROUPS[0], |_| None).is_within_share(Peak::keeping(MB)));
+
+        for (shared_mb, expected_mb) in [(0, 450), (100, 350), (9000, 272)] {
+            headroom.measure(node(50).with_shared(shared_mb * MB));
+            assert_eq!(free_mb(&headroom, 0), expected_mb);
+        }
     }
 }

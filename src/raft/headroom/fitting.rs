@@ -28,7 +28,7 @@ impl Fitting {
     /// Adds the op if it fits with a claim, or is none of a client's.
     pub fn try_add_claimed(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let own = self.forecast.add(op, keyspace);
-        self.keep_if(own == Peak::default() || self.room.for_op(op).fits(self.peak.then(own)), self.peak.then(own))
+        self.keep_if(own == Peak::default() || self.room.admits(op, self.peak, own), self.peak.then(own))
     }
 
     /// Like [`Self::try_add`], for a keyspace that holds all the ops ahead.
@@ -40,10 +40,9 @@ impl Fitting {
 
     /// Like [`Self::try_add_next`], with a claim and by the exact bound. This may take as long as the op.
     pub fn try_add_measured(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
-        let room = self.room.for_op(op);
-        let precision = Precision::Exact { bytes_max: room.behind(self.peak).free_bytes() };
-        let peak = self.peak.then(self.forecast.add_next(op, keyspace, precision));
-        self.keep_if(room.fits(peak), peak)
+        let precision = Precision::Exact { bytes_max: self.room.for_op(op).behind(self.peak).free_bytes() };
+        let own = self.forecast.add_next(op, keyspace, precision);
+        self.keep_if(self.room.admits(op, self.peak, own), self.peak.then(own))
     }
 
     /// The ops so far have run, and have added `growth_bytes` to the data. That replaces their bounds.

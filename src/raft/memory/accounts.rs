@@ -120,13 +120,17 @@ impl MemoryAccounts {
     /// Measures the memory of this process for [`Self::room`].
     pub(crate) fn measure(&self) {
         let limit_bytes = self.process_limit_bytes.load(Relaxed);
-        let sizes = |books: &Books| books.accounts.iter().map(|(group, (held, _))| (*group, held.bytes())).collect();
         // The data is read first, so that growth in between counts twice rather than not at all.
-        let groups = sizes(&self.books.lock());
+        let (groups, shared_bytes) = {
+            let books = self.books.lock();
+            let shared = books.accounts.values().map(|(account, _)| account.state.keyspace.shared_bytes_max());
+            (books.accounts.iter().map(|(group, (held, _))| (*group, held.bytes())).collect(), shared.sum())
+        };
         let resident_bytes = if limit_bytes > 0 { platform::anonymous_resident_bytes() } else { 0 };
-        let block_bytes = if limit_bytes > 0 { platform::block_bytes_max() } else { None };
-        let spare_bytes =
-            self.headroom.measure(Figures::new(limit_bytes, resident_bytes, groups).with_block_bytes(block_bytes));
+        let mut figures = Figures::new(limit_bytes, resident_bytes, groups).with_shared(shared_bytes);
+        figures.block_bytes = if limit_bytes > 0 { platform::block_bytes_max() } else { None };
+        figures.has_maxmemory = (1..limit_bytes).contains(&self.limit_bytes());
+        let spare_bytes = self.headroom.measure(figures);
         self.books
             .lock()
             .accounts
@@ -143,6 +147,11 @@ impl MemoryAccounts {
     /// This node's limit; 0 is none.
     pub fn limit_bytes(&self) -> u64 {
         if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
+    }
+
+    /// Half of `maxmemory-clients`, because the reply of a transaction or script is copied once.
+    pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
+        Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
     /// How victims are picked; `None` if nothing is evicted.

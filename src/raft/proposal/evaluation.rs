@@ -14,6 +14,7 @@
 //! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between
 //! the applied stamp and its own.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::command::op::{self, EntryFacts, Op};
 use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Change, Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::planted::{self, Bug};
-use crate::protocol::{Args, Protocol, Reply};
+use crate::protocol::{Args, Protocol, Reply, ReplyMeter};
 use crate::raft::headroom::Fitting;
 use crate::raft::proposal::chunk::{Chunk, Item};
 use crate::raft::proposal::cue::{Action, Cue};
@@ -110,6 +111,20 @@ pub struct Allowance {
     pub entry_bytes: u64,
     /// Once the writes have added more than this, the running request may run no further command that needs memory.
     pub request_bytes: u64,
+    /// The limit on a reply that pads or repeats its source.
+    pub reply_bytes: usize,
+}
+
+/// An evaluation holds up its group's writes, so its replies are only limited, and never wait for room.
+#[derive(Debug)]
+struct ReplyLimit(usize);
+
+impl ReplyMeter for ReplyLimit {
+    fn add(&self, _: usize) {}
+
+    fn bytes_max(&self) -> usize {
+        self.0
+    }
 }
 
 /// Where a read finds its keys.
@@ -526,7 +541,9 @@ impl<'a> Evaluation<'a> {
             ReadOutcome::Done => (),
             ReadOutcome::Compute(job) => {
                 self.begin_long_work()?;
+                reply.set_meter(Some(Arc::new(ReplyLimit(self.allowance.reply_bytes))));
                 job.run(reply);
+                reply.set_meter(None);
             }
             // § Only the log may say that a key has expired.
             ReadOutcome::Due => {

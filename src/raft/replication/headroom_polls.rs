@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::NodeId;
+use crate::command::Peak;
 use crate::raft::headroom::{Claims, Figures};
 use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
@@ -18,6 +20,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A large write waits at most this long for a peer that does not answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(300);
+/// How long a large request waits in its socket for memory to be freed.
+const BUFFER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Runs until it is aborted with its node.
 pub(crate) async fn watch_headroom(replication: Arc<Replication>) {
@@ -69,6 +73,20 @@ impl Replication {
         let (peer, claims): (NodeId, Claims) = postcard::from_bytes(body).ok()?;
         self.memory.measure();
         Some(self.memory.headroom.answer_poll(peer, claims))
+    }
+
+    /// Whether this node can buffer a request of `bytes`, and then make an op of it. Waits a moment for memory that is
+    /// being freed. Cancel-safe.
+    pub(crate) async fn can_buffer(&self, bytes: usize) -> bool {
+        let (peak, until) = (Peak::working(2 * bytes as u64), Instant::now() + BUFFER_WAIT_MAX);
+        loop {
+            self.memory.measure();
+            let room = self.memory.headroom.local_room().for_freeing();
+            if room.fits(peak) || !room.may_fit_soon(peak) || Instant::now() >= until {
+                return room.fits(peak);
+            }
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
     }
 
     /// Whether this node should return its free memory to the system without delay.

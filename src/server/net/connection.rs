@@ -21,6 +21,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::acl::DEFAULT_USER;
+use crate::command::WireError;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
 use crate::server::batch::RequestBatch;
 use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
@@ -34,6 +35,8 @@ use crate::server::stats::Verdict;
 const REQUEST_COUNT_MAX: usize = 1024;
 /// Bytes read at a time; more once a client has filled this.
 const READ_BYTES_MIN: usize = 16 << 10;
+/// The reserve of memory that every node keeps is enough for a smaller request.
+const CHECKED_BYTES_MIN: usize = 4 << 20;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
@@ -78,6 +81,7 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
         read_bytes: READ_BYTES_MIN,
         brought: 0,
         reservation: None,
+        lacks_memory: false,
         unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
@@ -130,6 +134,8 @@ struct Connection<'a> {
     brought: usize,
     /// Held from the start of a large request until it is answered.
     reservation: Option<Reservation<'a>>,
+    /// The node has no memory for the request that is being read.
+    lacks_memory: bool,
     /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
     unread_unauthenticated: usize,
     reader: RequestReader,
@@ -250,7 +256,12 @@ impl Connection<'_> {
             }
             if self.reservation.is_none() {
                 let _served = client.account.enter(Activity::Served);
-                self.reservation = Some(shared.large_requests.reserve(announced).await);
+                let reservation = shared.large_requests.reserve(announced).await;
+                self.lacks_memory = announced >= CHECKED_BYTES_MIN && !shared.replication.can_buffer(announced).await;
+                self.reservation = Some(reservation);
+            }
+            if self.lacks_memory {
+                return fill(&mut self.input, &mut self.buffer, READ_BYTES_MIN).await;
             }
             if self.buffer.capacity() == self.buffer.len() {
                 self.buffer.reserve(wanted + READ_BYTES_MIN);
@@ -346,11 +357,13 @@ impl Connection<'_> {
         }
     }
 
-    /// Answers the unfinished request with an error if its announced lengths are too large. The rest of it is read and
-    /// discarded, so that a client which sends a whole request before it reads keeps its connection.
+    /// Answers the unfinished request with an error if its announced lengths are too large, or too large for the memory
+    /// that is left. The rest of it is read and discarded, so that a client which sends a whole request before it reads
+    /// keeps its connection.
     fn refuse_oversized(&mut self) -> bool {
         let Some(word) = self.reader.awaited_word(&self.buffer) else { return false };
-        let Err(error) = size_limits::check_announced(&word) else { return false };
+        let of_memory = if std::mem::take(&mut self.lacks_memory) { Err(WireError::NoMemoryLeft) } else { Ok(()) };
+        let Err(error) = size_limits::check_announced(&word).and(of_memory) else { return false };
         if let Some(row) = size_limits::row_of(&word.before) {
             self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
         }
@@ -452,6 +465,7 @@ impl Connection<'_> {
     fn consume(&mut self, bytes: usize) {
         self.brought = self.brought.max(bytes);
         if bytes > 0 && self.reservation.take().is_some() {
+            self.lacks_memory = false;
             self.buffer = BytesMut::from(&self.buffer[bytes..]);
         } else if bytes < self.buffer.len() {
             self.buffer.advance(bytes);

@@ -66,7 +66,7 @@ fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     if source == destination && options.database == db.database() {
         return Err(WireError::SameObject);
     }
-    let copied = db.entry(source).map(Moved::of);
+    let copied = db.entry(source).inspect(Entry::note_shared).map(Moved::of);
     db.select(options.database);
     let copied = copied.filter(|_| options.replaces || db.entry(destination).is_none());
     reply.integer(i64::from(copied.is_some()));
@@ -160,7 +160,7 @@ fn plan_copy(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(
 
 fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let (source, destination, replaces) = (op.bytes()?, op.bytes()?, op.u8()? != 0);
-    let copied = apply.read(source, reply).map(Moved::of);
+    let copied = apply.read(source, reply).inspect(Entry::note_shared).map(Moved::of);
     let copied = copied.filter(|_| replaces || apply.bucket.live(destination, apply.stamp).is_none());
     reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {

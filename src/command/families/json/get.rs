@@ -71,13 +71,13 @@ fn json_mget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 
 /// An array of all matches, or for a legacy path the first match.
 fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<Vec<u8>>, JsonError> {
-    let (found, mut text) = (select(&path.steps, root, work)?, Vec::new());
+    let found = select(&path.steps, root, work)?;
     let Some((first, others)) = found.split_first() else { return Ok((!path.is_legacy).then(|| b"[]".to_vec())) };
     let written = if path.is_legacy { &found[..1] } else { &found[..] };
     let measure = |bytes_max: usize| {
         written.iter().try_fold(1, |sum: usize, one| Some(sum + 1 + one.node.text_len(bytes_max.checked_sub(sum)?)?))
     };
-    text.reserve_exact(work.make_room(measure)?.max(first.node.scanned_bytes() + 2));
+    let mut text = Work::buffer(work.make_room(measure)?.max(first.node.scanned_bytes() + 2))?;
     text.extend((!path.is_legacy).then_some(b'['));
     first.node.write(&mut |piece| work.append(piece, &mut text))?;
     if !path.is_legacy {

@@ -30,7 +30,7 @@ const CLASS_WORK_BYTES: usize = 16 << 10;
 /// Ignoring case in a class may take a look at each code point.
 const FOLDED_CLASS_WORK_BYTES: usize = 4 << 20;
 
-/// The compiled patterns of one search.
+/// The compiled patterns of one command.
 #[derive(Debug, Default)]
 pub(super) struct Patterns {
     automata: BTreeMap<String, Automaton>,
@@ -196,7 +196,7 @@ mod tests {
     fn the_work_of_a_search_is_fixed() {
         let mut work = Work::new(ALL);
         assert_eq!(Patterns::default().is_match(r"(?i)\b[\w.]{2,9}@é", "to Zoë.K@É", &mut work), Ok(true));
-        assert_eq!(format!("{work:?}"), format!("Work {{ spent_bytes: 5416218, bytes_max: {ALL} }}"));
+        assert_eq!([work.spend(ALL - 5_416_218), work.spend(1)], [Ok(()), Err(JsonError::TooMuchWork)]);
         // The limits go by the size of the crate's states in memory, which must be the same in every build.
         let limit_of = |pattern| compile(&parse(pattern, &mut Work::new(ALL))?, &mut Work::new(ALL)).map(|it| it.1);
         assert_eq!(["a{115}", "a{130}"].map(limit_of), [Ok(NFA_BYTES[0]), Ok(NFA_BYTES[1])]);

@@ -20,7 +20,7 @@ const MATCH_BYTES: u64 = 512;
 const LEVEL_BYTES: u64 = 24;
 /// What a parsed path takes for each of its bytes, and what a compiled regular expression may take.
 const PARSED_PATH_BYTES: u64 = 256;
-const PATTERNS_BYTES: u64 = 32 << 20;
+const PATTERNS_BYTES: u64 = 64 << 20;
 /// What JSON.MSET holds for each of its values.
 const TRIPLE_BYTES: u64 = 1024;
 /// The longest text of a number.
@@ -34,8 +34,6 @@ const DRAFT_CHANGE_BYTES: u64 = 4 * 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Edit {
     Replace,
-    /// Like `Replace`, on a draft.
-    ReplaceInDraft,
     Merge,
     Insert,
     Remove,
@@ -43,6 +41,16 @@ enum Edit {
     Lengthen,
     /// Copies and removes the element with this index.
     Pop(i64),
+}
+
+/// The bound of one edit, with the parts that several edits of one document share.
+#[derive(Debug, Clone, Copy, Default)]
+struct Cost {
+    /// Without `respread_bytes`.
+    peak: Peak,
+    respread_bytes: u64,
+    match_count: u64,
+    document_bytes: u64,
 }
 
 /// Upper bounds of what a path matches.
@@ -62,13 +70,23 @@ pub(super) fn of_set(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak
     Some(of_edit((key, path), Edit::Replace, value, sizing))
 }
 
+/// The values and the drafts are held throughout, but the paths are followed one after the other.
 pub(super) fn of_mset(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    let mut peak = Peak::default();
+    let (mut peak, mut held_bytes, mut drafts) = (Peak::default(), 0, BTreeMap::<&[u8], Cost>::new());
     while let Some(key) = args.next() {
         let (path, value) = (args.next()?, footprint(args.next()?, sizing));
-        peak = peak.and(of_edit((key, path), Edit::ReplaceInDraft, value, sizing)).and_working(TRIPLE_BYTES);
+        let cost = cost_of((key, path), Edit::Replace, value, sizing);
+        peak = peak.then(cost.peak);
+        held_bytes += 2 * value.text_bytes + TRIPLE_BYTES;
+        let draft = drafts.entry(key).or_default();
+        draft.document_bytes = draft.document_bytes.max(cost.document_bytes);
+        draft.match_count += cost.match_count;
+        draft.respread_bytes += cost.respread_bytes;
     }
-    Some(peak)
+    Some(drafts.values().fold(peak.and_working(held_bytes), |peak, draft| {
+        let respread = Peak::keeping(draft.respread_bytes.min(draft.document_bytes * STORED_PER_TEXT_BYTE));
+        peak.and(respread).and_working((draft.match_count * DRAFT_CHANGE_BYTES).min(draft.document_bytes))
+    }))
 }
 
 pub(super) fn of_merge(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
@@ -118,10 +136,16 @@ fn footprint(json: &[u8], sizing: &Sizing<'_>) -> Footprint {
     if sizing.is_exact() { Footprint::of_text(json) } else { Footprint::of_length(json) }
 }
 
-fn of_edit((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &mut Sizing<'_>) -> Peak {
-    if matches!(edit, Edit::Replace | Edit::ReplaceInDraft) && matches!(path, b"$" | b".") {
+fn of_edit(target: (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &mut Sizing<'_>) -> Peak {
+    let cost = cost_of(target, edit, value, sizing);
+    cost.peak.and(Peak::keeping(cost.respread_bytes))
+}
+
+fn cost_of((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &mut Sizing<'_>) -> Cost {
+    if edit == Edit::Replace && matches!(path, b"$" | b".") {
         sizing.grow(key, Size { bytes: value.stored_bytes, len: value.inner_count });
-        return Peak::keeping(value.stored_bytes).and_working(value.parsing_bytes + value.text_bytes);
+        let peak = Peak::keeping(value.stored_bytes).and_working(value.parsing_bytes + value.text_bytes);
+        return Cost { peak, ..Cost::default() };
     }
     let noted = sizing.noted(key);
     let stored_bytes = sizing.stored(key, |entry| entry.memory_bytes() as u64).unwrap_or(0);
@@ -138,18 +162,21 @@ fn of_edit((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &m
     // Without a match, the path may name a new member or a new document.
     let times = |bytes: u64| found.count.max(1).saturating_mul(bytes).min(UNBOUNDED);
     let added_max = DOCUMENT_BYTES_MAX as u64 * STORED_PER_TEXT_BYTE;
-    let added_bytes = times(value.stored_bytes).min(added_max) + 4 * path.len() as u64;
-    sizing.grow(key, Size { bytes: added_bytes, len: times(value.inner_count) + 1 });
+    let mut added_bytes = 0;
+    if !matches!(edit, Edit::Remove | Edit::Pop(_)) {
+        added_bytes = times(value.stored_bytes).min(added_max) + 4 * path.len() as u64;
+        sizing.grow(key, Size { bytes: added_bytes, len: times(value.inner_count) + 1 });
+    }
     let of_edit = match edit {
         Edit::Replace | Edit::Insert | Edit::Remove => 0,
-        Edit::ReplaceInDraft => times(DRAFT_CHANGE_BYTES).min(document_bytes),
         Edit::Merge => times((1 + value.inner_count) * DRAFT_CHANGE_BYTES).min(document_bytes) + 4 * value.text_bytes,
         Edit::Lengthen => 6 * found.copied_bytes + times(value.text_bytes).min(DOCUMENT_BYTES_MAX as u64),
         Edit::Pop(_) => 2 * found.copied_bytes,
     };
     // Removing a container lists the spread containers inside it.
     let working_bytes = value.parsing_bytes + 4 * value.text_bytes + document_bytes / 16 + path_bytes(path);
-    Peak::keeping(added_bytes + found.respread_bytes).and_working(working_bytes + found.planning_bytes + of_edit)
+    let peak = Peak::keeping(added_bytes).and_working(working_bytes + found.planning_bytes + of_edit);
+    Cost { peak, respread_bytes: found.respread_bytes, match_count: found.count.max(1), document_bytes }
 }
 
 fn path_bytes(path: &[u8]) -> u64 {
@@ -203,7 +230,7 @@ impl Found {
         let respread_bytes = match edit {
             Edit::Merge => respread_bytes_max(count, document.bytes() as u64, edit, value),
             Edit::Remove | Edit::Pop(_) => 0,
-            Edit::Replace | Edit::ReplaceInDraft | Edit::Insert | Edit::Lengthen => {
+            Edit::Replace | Edit::Insert | Edit::Lengthen => {
                 respread_bytes_of(&matches, document.root(), value.text_bytes)
             }
         };
@@ -216,7 +243,7 @@ fn respread_bytes_max(count: u64, document_bytes: u64, edit: Edit, value: Footpr
     let change_count = match edit {
         Edit::Remove | Edit::Pop(_) => return 0,
         Edit::Merge => count * (1 + value.inner_count),
-        Edit::Replace | Edit::ReplaceInDraft | Edit::Insert | Edit::Lengthen => count,
+        Edit::Replace | Edit::Insert | Edit::Lengthen => count,
     };
     (change_count * RESPREAD_BYTES).min(document_bytes * STORED_PER_TEXT_BYTE)
 }

@@ -79,7 +79,7 @@ impl Spacing<'_> {
             });
             counted.ok().map(|()| bytes)
         };
-        let mut out = Vec::with_capacity(work.make_room(measure)?);
+        let mut out = Work::buffer(work.make_room(measure)?)?;
         self.write(&text, |piece, times| {
             let times = if piece.is_empty() { 0 } else { times };
             (0..times).try_for_each(|_| work.append(piece, &mut out))

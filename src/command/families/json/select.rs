@@ -32,7 +32,11 @@ struct Search<'a, 'w> {
 }
 
 pub fn select<'a>(steps: &[Step], root: Node<'a>, work: &mut Work) -> Result<Matches<'a>, JsonError> {
-    Search { root, work, patterns: Patterns::default(), ascii_patterns: AsciiPatterns::default() }.follow(steps, root)
+    let patterns = std::mem::take(&mut work.patterns);
+    let mut search = Search { root, work, patterns, ascii_patterns: AsciiPatterns::default() };
+    let found = search.follow(steps, root);
+    search.work.patterns = search.patterns;
+    found
 }
 
 impl<'a> Match<'a> {

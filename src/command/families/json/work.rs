@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use super::patterns::Patterns;
 use crate::command::errors::{JsonError, WireError};
 use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX};
 use crate::keyspace::types::json::{DOCUMENT_BYTES_MAX, Document, Node};
@@ -27,6 +28,8 @@ pub struct Work {
     /// The part of the work that has put matches into lists, and the limit on it.
     listed_bytes: usize,
     listed_bytes_max: usize,
+    /// Kept from one search to the next, so that a command with many keys pays for each pattern once.
+    pub(super) patterns: Patterns,
     /// Set for a read that runs without its lock.
     reply_room: Option<ReplyRoom>,
 }
@@ -53,7 +56,14 @@ pub enum Extent {
 
 impl Work {
     pub fn new(bytes_max: usize) -> Self {
-        Self { spent_bytes: 0, bytes_max, listed_bytes: 0, listed_bytes_max: usize::MAX, reply_room: None }
+        Self {
+            spent_bytes: 0,
+            bytes_max,
+            listed_bytes: 0,
+            listed_bytes_max: usize::MAX,
+            patterns: Patterns::default(),
+            reply_room: None,
+        }
     }
 
     /// The full allowance, of which the lists of matches may take only a part.
@@ -63,6 +73,12 @@ impl Work {
 
     pub(super) fn listed_bytes(&self) -> usize {
         self.listed_bytes
+    }
+
+    /// A buffer for a text of `bytes`. It can fail where the address space is limited.
+    pub(super) fn buffer(bytes: usize) -> Result<Vec<u8>, JsonError> {
+        let mut buffer = Vec::new();
+        buffer.try_reserve_exact(bytes).map(|()| buffer).map_err(|_| JsonError::NoMemory)
     }
 
     /// Pays for putting a match into a list.
@@ -149,7 +165,9 @@ pub fn read(
         Err(JsonError::TooMuchWork) => {
             reply.truncate(mark);
             db.work(WORK_BYTES_MAX)?;
-            let room = ReplyRoom { meter: reply.meter(), built_bytes: 0, source_bytes: db.found_bytes() };
+            // In a transaction, the replies of the commands ahead are held too.
+            let room =
+                ReplyRoom { meter: reply.meter(), built_bytes: reply.total_len(), source_bytes: db.found_bytes() };
             Ok(answer(&mut Work { reply_room: Some(room), ..Work::new(WORK_BYTES_MAX) }, reply)?)
         }
         result => Ok(result?),

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::command::errors::WireError;
 use crate::command::families::set::read::reply_members;
+use crate::command::families::zset::{SetOperation, measure_operation};
 use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
 use crate::keyspace::types::set::{Member, Set};
+use crate::keyspace::{Collection, Event};
 use crate::protocol::Reply;
 
 commands! { [Set]
@@ -22,6 +23,9 @@ commands! { [Set]
     "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore)
         by_keys(sdiffstore_peak);
 }
+
+/// What a member takes in a set beside its bytes.
+const MEMBER_BYTES: u64 = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
@@ -75,6 +79,10 @@ fn store(operation: Operation, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply
         Some(operands) => db.compute(operands.work_bytes(), || operands.combine()),
         None => db.empty(),
     };
+    if operation != Operation::Intersection {
+        // The result may have begun as a clone of a source.
+        db.note_shared(Collection::from(result.clone()).memory_bytes());
+    }
     reply.integer(result.len() as i64);
     let event = match operation {
         Operation::Intersection => Event::Sinterstore,
@@ -198,12 +206,20 @@ fn sdiffstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
 
 fn store_peak(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     let (destination, first) = (args.next()?, args.clone().next()?);
+    // A difference may begin as a clone of its first source, so its result does not bound it.
+    let measured = match operation {
+        Operation::Intersection => measure_operation(SetOperation::Intersection, args.clone(), sizing),
+        Operation::Union => measure_operation(SetOperation::Union, args.clone(), sizing),
+        Operation::Difference => None,
+    };
     let keys: BTreeSet<_> = args.collect();
     let members = match operation {
         Operation::Intersection => keys.iter().map(|key| sizing.size(key)).reduce(Size::least)?,
         Operation::Union => keys.iter().map(|key| sizing.size(key)).reduce(Size::plus)?,
         Operation::Difference => sizing.size(first),
     };
+    let members =
+        measured.map_or(members, |Size { bytes, len }| members.least(Size { bytes: bytes + len * MEMBER_BYTES, len }));
     // The leaves of the sources may be fuller than those of the result.
     let (size, copying_bytes) =
         (Size { bytes: members.bytes * 3 / 2, ..members }, sizing.copying_bytes(keys.into_iter()));

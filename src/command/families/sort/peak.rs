@@ -7,6 +7,7 @@ use crate::command::parse::Argv;
 use crate::command::spec::{Peak, Size, Sizing};
 use crate::keyspace::types::hash::Hash;
 use crate::keyspace::types::list::End;
+use crate::keyspace::types::set::Set;
 
 /// What `Texts` needs for each text, and what sorting needs for each element.
 const TEXT_BYTES: u64 = 9;
@@ -32,7 +33,8 @@ struct Steps {
 pub(super) fn sort_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     let mut request = Request::parse(args, Store::Allowed).ok()?;
     // A set is sorted before it is stored.
-    if request.sorting == Sorting::Skipped && request.destination.is_some() {
+    let may_be_set = !sizing.is_exact() || sizing.collection::<Set>(request.key).is_some();
+    if request.sorting == Sorting::Skipped && request.destination.is_some() && may_be_set {
         request.sorting = Sorting::ByElements;
     }
     let steps = if sizing.is_exact() { Steps::measure(&request, sizing)? } else { Steps::guess(&request, sizing) };

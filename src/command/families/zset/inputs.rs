@@ -101,6 +101,28 @@ impl<'a> Inputs<'a> {
         }
     }
 
+    /// The number of members in the result, and their bytes, found without building it. `None` if that would take far
+    /// longer than the operation itself.
+    pub fn measure(&self) -> Option<(usize, usize)> {
+        const LOOKUPS_MAX: usize = 1 << 28;
+        let add = |(len, bytes): (usize, usize), (member, _): (Member<'_>, f64)| (len + 1, bytes + member.len());
+        let all_count: usize = self.weighted.iter().map(|(source, _)| source.len()).sum();
+        match self.operation {
+            Operation::Intersection => Some(self.intersection(Aggregate::Sum).fold((0, 0), add)),
+            Operation::Difference => Some(self.difference().fold((0, 0), add)),
+            Operation::Union if all_count.saturating_mul(self.weighted.len()) > LOOKUPS_MAX => None,
+            Operation::Union => {
+                let only_here = |index: usize| {
+                    let is_later = move |member: &[u8]| {
+                        self.weighted[index + 1..].iter().rev().any(|(larger, _)| larger.score(member).is_some())
+                    };
+                    self.weighted[index].0.members().filter(move |(member, _)| !is_later(member))
+                };
+                Some((0..self.weighted.len()).flat_map(only_here).fold((0, 0), add))
+            }
+        }
+    }
+
     /// The result in the order of a sorted set.
     pub fn combine(&self, aggregate: Aggregate) -> Vec<(Member<'a>, f64)> {
         let mut members: Vec<_> = match self.operation {

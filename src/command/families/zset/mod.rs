@@ -11,8 +11,9 @@ mod results;
 mod selection;
 
 pub use add::{AddOptions, add_members};
+pub(crate) use inputs::Operation as SetOperation;
 pub use lookup::reply_per_member;
-pub(crate) use peak::of_selection as selection_peak;
+pub(crate) use peak::{measure as measure_operation, of_selection as selection_peak};
 pub use results::store_members;
 
 use crate::command::spec::Family;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::iter::Take;
 use std::ops::Range;
 
-use crate::command::families::zset::inputs::Operation;
+use crate::command::families::zset::inputs::{Inputs, Operation, Sources};
 use crate::command::parse::Argv;
 use crate::command::spec::{Peak, Size, Sizing};
 use crate::keyspace::types::zset::SortedSet;
@@ -20,18 +20,38 @@ pub(super) fn of_operation(
     (destination, keys): (&[u8], Take<Argv<'_>>),
     sizing: &mut Sizing<'_>,
 ) -> Option<Peak> {
+    let measured = measure(operation, keys.clone(), sizing);
     let (first, keys) = (keys.clone().next()?, keys.collect::<BTreeSet<_>>());
     let size = match operation {
         Operation::Union => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::plus)?,
         Operation::Intersection => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::least)?,
         Operation::Difference => as_sorted_set(first, sizing),
     };
+    let size =
+        measured.map_or(size, |Size { bytes, len }| size.least(Size { bytes: 3 * bytes + len * MEMBER_BYTES, len }));
     // The hash table is freed before the result is built.
     let hashed_bytes = if operation == Operation::Union { size.len * HASHED_BYTES } else { 0 };
     let working_bytes = hashed_bytes.saturating_sub(size.bytes).max(size.len * LISTED_BYTES);
     let peak = Peak::keeping(size.bytes).and_working(working_bytes + sizing.copying_bytes(keys.into_iter()));
     sizing.replace(destination, size);
     Some(peak)
+}
+
+/// For an exact bound: the number of members that the operation on sets or sorted sets gives, and their own bytes.
+pub(crate) fn measure<'a>(
+    operation: Operation,
+    keys: impl Iterator<Item = &'a [u8]>,
+    sizing: &Sizing<'_>,
+) -> Option<Size> {
+    if !sizing.is_exact() {
+        return None;
+    }
+    let keys: Vec<&[u8]> = keys.collect();
+    let sources =
+        Sources::fetch(keys.iter().copied(), |key| Ok(sizing.stored(key, |entry| entry.collection()).flatten()))
+            .ok()?;
+    let (len, bytes) = Inputs::new(operation, &sources, keys.iter().copied(), &[]).measure()?;
+    Some(Size { bytes: bytes as u64, len: len as u64 })
 }
 
 /// The result has at most `count_max` members. They are those at `ranks` of the stored `source`, or members that
