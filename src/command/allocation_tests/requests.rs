@@ -193,7 +193,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "JSON.SET|JSON.MERGE @a $[*] \"~200\"|1",
             "JSON.SET @a $[0:100] [*2000(0,)0]",
             "JSON.SET @o $[*].n|$..s|$[?(@.t==true)].n \"~60\"",
-            "JSON.SET @o $[?(@.s=~\"^\\\\w{1,90}$\")].n 1",
+            "JSON.SET @o $[?(@.s=~\"^\\\\w{1,300}$\")].n 1",
             "JSON.MERGE @o $[*] {\"more\":\"~60\"}",
             "JSON.SET @new $ [*20000(0,)0] ; JSON.SET @new $[*] \"~200\"",
             "JSON.MSET @a $[*] \"~100\" @o $[*].n 1000000",
