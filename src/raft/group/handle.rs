@@ -61,7 +61,7 @@ pub struct TransferRequest {
 #[derive(Debug)]
 pub struct Group {
     pub(in crate::raft) state: Arc<GroupState>,
-    pub(in crate::raft) raft: GroupRaft,
+    pub(super) raft: GroupRaft,
     pub(in crate::raft) log: GroupLog,
     pub(in crate::raft) queue: Submissions,
     pub(super) transfers: mpsc::Sender<TransferRequest>,
@@ -129,7 +129,7 @@ impl Group {
         std::mem::take(&mut *self.state.witnessed.lock())
     }
 
-    pub(in crate::raft) fn raft(&self) -> &GroupRaft {
+    pub(super) fn raft(&self) -> &GroupRaft {
         &self.raft
     }
 

@@ -32,9 +32,7 @@ pub struct MembershipStatus {
 pub struct ChangeError(pub String);
 
 /// The membership status, with `heard` filled in only for this replica.
-pub(in crate::raft) fn status<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-) -> MembershipStatus {
+pub(super) fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>) -> MembershipStatus {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
@@ -51,7 +49,7 @@ pub(in crate::raft) fn status<SM: RaftStateMachine<TypeConfig>>(
 
 /// Like [`status`], with the other members in `heard`. § The times come from `raft/lease/acks.rs`, because openraft's
 /// times can be later than a member's last answer.
-pub(in crate::raft) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
+pub(super) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     acks: &Acks,
 ) -> MembershipStatus {
@@ -63,15 +61,29 @@ pub(in crate::raft) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
     status
 }
 
+/// The sets of voters that must agree: two during a change, and none in an empty log.
+pub(super) fn voter_sets(membership: &StoredMembership) -> Vec<BTreeSet<ReplicaId>> {
+    let ids = |voters: &BTreeSet<u64>| voters.iter().copied().map(ReplicaId).collect();
+    membership.membership().get_joint_config().iter().map(ids).collect()
+}
+
+pub(super) async fn accept_loss<SM: RaftStateMachine<TypeConfig>>(
+    raft: &openraft::Raft<TypeConfig, SM>,
+    follower: ReplicaId,
+) {
+    // Refused only if this replica no longer leads. A new leader expects nothing of the follower.
+    let _ = raft.trigger().allow_next_revert(&follower.0, true).await;
+}
+
 /// The voters, if there are no learners and no change is under way. Otherwise the set is empty.
-pub(in crate::raft) fn members_at_rest(membership: &StoredMembership) -> BTreeSet<ReplicaId> {
+pub(super) fn members_at_rest(membership: &StoredMembership) -> BTreeSet<ReplicaId> {
     let membership = membership.membership();
     let voters: BTreeSet<ReplicaId> = membership.voter_ids().map(ReplicaId).collect();
     let at_rest = membership.get_joint_config().len() == 1 && membership.nodes().count() == voters.len();
     if at_rest { voters } else { BTreeSet::new() }
 }
 
-pub(in crate::raft) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
+pub(super) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     replica: ReplicaId,
     node: NodeId,
@@ -81,7 +93,7 @@ pub(in crate::raft) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
 }
 
 /// Replaces the voters. Former voters become learners if `learners_stay`, and otherwise leave the group.
-pub(in crate::raft) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
+pub(super) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     voters: &BTreeSet<ReplicaId>,
     learners_stay: bool,
@@ -91,7 +103,7 @@ pub(in crate::raft) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     changed.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
 }
 
-pub(in crate::raft) async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(
+pub(super) async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     gone: &BTreeSet<ReplicaId>,
 ) -> Result<(), ChangeError> {

@@ -8,6 +8,7 @@
 //! nodes' own limits. `evaluating` forms those of transactions and scripts, with `overlay` on top of entries in flight.
 //! `waiting` and `watching` serve blocking commands and WATCH. `meta` is the group that holds the topology.
 //! `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a log that is kept in memory.
+//! `control` and `meta_group` keep openraft's handle from the code outside `raft/`.
 //! `liveness` decides whether the deadlines of requests run. `inquiry` tells what has become of a forwarded call.
 //!
 //! # Tasks
@@ -25,6 +26,7 @@
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `replica` |
 
 mod amplification;
+mod control;
 mod election;
 mod evaluating;
 mod fitting;
@@ -36,8 +38,9 @@ pub mod leader_transfer;
 mod leadership;
 mod liveness;
 mod maintenance;
-pub mod membership;
+mod membership;
 pub mod meta;
+mod meta_group;
 mod moves;
 mod overlay;
 mod proposer;
@@ -58,11 +61,13 @@ pub use liveness::OUTCOME_WAIT_MAX;
 pub use membership::{ChangeError, MembershipStatus};
 #[cfg(test)]
 pub use meta::MetaMachine;
-pub use meta::{MetaRaft, MetaState, ProposeError};
+pub use meta::{MetaState, ProposeError};
+pub(crate) use meta_group::MetaGroup;
 #[cfg(test)]
 pub use moves::TROUBLE_BYTES_MAX;
 pub use read_rounds::{Confirmation, Staleness};
-pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
+pub(crate) use replica::MetaReplica;
+pub use replica::{Founding, Replica, ReplicaSeed};
 pub use replica_reads::answer_read_index;
 pub use settings::{Reads, Timers};
 pub use waiting::Waiting;

@@ -30,6 +30,7 @@ use crate::raft::group::leader_transfer::{Late, Leaderships};
 use crate::raft::group::leadership::LeadershipTask;
 use crate::raft::group::maintenance::{FoundingSlots, Upkeep, keep_account};
 use crate::raft::group::meta::{MetaMachine, MetaRaft, MetaState};
+use crate::raft::group::meta_group::MetaGroup;
 use crate::raft::group::proposer::{Intake, Proposer};
 use crate::raft::group::read_rounds::ReadRounds;
 use crate::raft::group::replica_reads::run_read_rounds;
@@ -375,10 +376,8 @@ async fn report_meta_leader(raft: MetaRaft, state: Arc<MetaState>, sightings: mp
 
 /// The node's replica of the meta group.
 #[derive(Debug)]
-pub struct MetaReplica {
-    pub raft: MetaRaft,
-    pub acks: Arc<Acks>,
-    pub state: Arc<MetaState>,
+pub(crate) struct MetaReplica {
+    pub group: MetaGroup,
     tasks: JoinSet<()>,
 }
 
@@ -413,18 +412,11 @@ impl MetaReplica {
         let mut tasks = JoinSet::new();
         tasks.spawn_on(supervise(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);
         tasks.spawn_on(report_meta_leader(raft.clone(), state.clone(), seed.sightings.clone()), runtime);
-        Ok(Self { raft, acks, state, tasks })
-    }
-
-    /// Whether this replica leads and a quorum has answered it within this time.
-    pub fn hears_quorum(&self, within: Duration) -> bool {
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let leader = self.state.leadership(&self.raft);
-        leader.is_some_and(|leader| self.acks.hears_quorum(leader, self.state.replica, &membership, within))
+        Ok(Self { group: MetaGroup { raft, acks, state }, tasks })
     }
 
     pub async fn stop(mut self) {
-        let _ = self.raft.shutdown().await;
+        let _ = self.group.raft.shutdown().await;
         self.tasks.shutdown().await;
     }
 }

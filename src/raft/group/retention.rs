@@ -1,4 +1,4 @@
-//! !Frees the disk space that groups do not free by themselves: old log segments that quiet groups hold, and the files
+//! Frees the disk space that groups do not free by themselves: old log segments that quiet groups hold, and the files
 //! of removed replicas.
 //!
 //! A busy group takes snapshots and purges its own log (`raft/group/maintenance.rs`). But segments are shared, so a

@@ -144,7 +144,7 @@ impl Coordinator {
         let parts = Parts {
             node,
             announced,
-            meta: meta.state.clone(),
+            meta: meta.group.state.clone(),
             topology,
             transport,
             tls: start.tls,
@@ -153,8 +153,7 @@ impl Coordinator {
             election_timeout: seed.timers.election_max,
         };
         let replication = Arc::new(Replication {
-            meta_raft: Some(meta.raft.clone()),
-            meta_acks: meta.acks.clone(),
+            meta_group: Some(meta.group.clone()),
             late: seed.late.clone(),
             changes: seed.changes.clone(),
             space: seed.space.clone(),
@@ -209,7 +208,7 @@ impl Coordinator {
 
     /// Runs until `stop` changes, then stops every replica.
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
-        let mut topologies = self.meta.state.topology();
+        let mut topologies = self.meta.group.state.topology();
         // Also take a topology that was applied before this subscription.
         topologies.mark_changed();
         let mut interval = tokio::time::interval(HINT_INTERVAL);
@@ -272,7 +271,7 @@ impl Coordinator {
 
     /// The founding plan is the meta log's first op. Whichever founding node leads proposes it until it is applied.
     fn propose_founding(&mut self) {
-        if self.meta.state.is_founded() {
+        if self.meta.group.state.is_founded() {
             self.plan = None;
         }
         if let Some(plan) = &self.plan
@@ -311,8 +310,8 @@ impl Coordinator {
         let mut granted = 0u64;
         for pin in seed.log.pins(bytes_max) {
             let log = seed.log.group(pin.group, pin.replica);
-            if (pin.group, pin.replica) == (GroupId::META, self.meta.state.replica) {
-                self.proposals.spawn(retention::release(self.meta.raft.clone(), log, pin));
+            if (pin.group, pin.replica) == (GroupId::META, self.meta.group.state.replica) {
+                self.proposals.spawn(self.meta.group.release_log(log, pin));
                 continue;
             }
             let replica = self.replicas.get(&pin.group).filter(|(id, _)| *id == pin.replica);
@@ -330,7 +329,7 @@ impl Coordinator {
                 fits
             };
             if may_go {
-                self.proposals.spawn(retention::release(replica.group.raft().clone(), log, pin));
+                self.proposals.spawn(replica.group.release_log(log, pin));
             }
         }
     }
@@ -345,7 +344,7 @@ impl Coordinator {
                 group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
             if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {
                 // openraft ignores the request while it is building a snapshot, so it is repeated at the next check.
-                self.proposals.spawn(async move { drop(group.raft().trigger().snapshot().await) });
+                self.proposals.spawn(async move { group.trigger_snapshot().await });
             }
         }
     }
@@ -356,7 +355,7 @@ impl Coordinator {
         let topology = self.replication.topology.load_full();
         let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.node).collect();
         kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
-        kept.insert((GroupId::META, self.meta.state.replica));
+        kept.insert((GroupId::META, self.meta.group.state.replica));
         let seed = &self.start.seed;
         for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
             self.proposals.spawn(async move {
@@ -371,7 +370,7 @@ impl Coordinator {
 
     fn own_replica(&self, group: GroupId) -> Option<ReplicaId> {
         if group == GroupId::META {
-            return Some(self.meta.state.replica);
+            return Some(self.meta.group.state.replica);
         }
         self.replicas.get(&group).map(|(replica, _)| *replica)
     }

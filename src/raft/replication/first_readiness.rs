@@ -7,11 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use openraft::async_runtime::WatchReceiver;
-
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::raft::replication::handle::Replication;
-use crate::raft::types::StoredMembership;
 
 #[derive(Debug)]
 pub(super) struct FirstReadiness {
@@ -47,7 +44,7 @@ impl Replication {
         let topology = self.topology();
         let is_awaited = |(id, replica): &(GroupId, ReplicaId)| {
             let stays = topology.group(*id).is_some_and(|info| info.replicas.contains_key(replica));
-            let votes = self.group(*id).is_some_and(|group| has_vote(&group.state().applied().membership, *replica));
+            let votes = self.group(*id).is_some_and(|group| has_vote(&group.applied_voters(), *replica));
             *replica < first.first_later_replica && stays && !votes
         };
         let mut awaited: Vec<GroupId> = topology.replicas_on(self.node).filter(is_awaited).map(|(id, _)| id).collect();
@@ -61,14 +58,8 @@ impl Replication {
     /// Whether the meta group has admitted this node, and no vote is left with a node that was replaced. That vote need
     /// not come here: in a larger cluster another node may get it.
     fn is_meta_whole(&self, topology: &Topology) -> bool {
-        let Some(raft) = &self.meta_raft else { return true };
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        *metrics.membership_config.log_id() <= metrics.last_applied
-            && membership.nodes().any(|(id, _)| *id == metrics.id)
-            && membership.nodes().all(|(id, member)| !voters.contains(id) || topology.node(member.node).is_some())
+        let Some(meta) = &self.meta_group else { return true };
+        meta.settled_voter_nodes().is_some_and(|voters| voters.iter().all(|node| topology.node(*node).is_some()))
     }
 
     /// Fails while this node lacks a link that it needs once another node stops: to a live voter of one of its groups,
@@ -99,9 +90,8 @@ impl Replication {
 }
 
 /// During a change of voters, the replica must be among both the old and the new ones.
-fn has_vote(membership: &StoredMembership, replica: ReplicaId) -> bool {
-    let sets = membership.membership().get_joint_config();
-    !sets.is_empty() && sets.iter().all(|voters| voters.contains(&replica.0))
+fn has_vote(voter_sets: &[BTreeSet<ReplicaId>], replica: ReplicaId) -> bool {
+    !voter_sets.is_empty() && voter_sets.iter().all(|voters| voters.contains(&replica))
 }
 
 /// A voter that is not `linked` to this node although it may be alive. `reports` has the links of each peer. A voter

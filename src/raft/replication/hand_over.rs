@@ -37,14 +37,12 @@ impl Replication {
 
     /// If this node leads the meta group, transfers the leadership to the best voter that `suits` accepts.
     pub async fn hand_over_meta(&self, suits: impl Fn(&Heir) -> bool) {
-        let Some(raft) = &self.meta_raft else { return };
-        let Some(leader) = self.meta.leadership(raft) else { return };
-        let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &self.meta_membership());
+        let Some(meta) = self.meta_group.as_ref().filter(|meta| meta.leadership().is_some()) else { return };
+        let mut heirs = self.heirs(GroupId::META, meta.state.replica, &meta.membership());
         heirs.retain(suits);
         leader_transfer::rank(&mut heirs, &Leaderships::new());
         if let Some(heir) = heirs.first() {
-            // Nothing is served under a lease of the meta group, so there is none to revoke.
-            let _ = raft.trigger().transfer_leader(heir.replica.0).await;
+            meta.transfer(heir.replica).await;
         }
     }
 

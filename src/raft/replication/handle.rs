@@ -20,10 +20,8 @@ use crate::cluster::{
 };
 use crate::config::ConfigTable;
 use crate::raft::calls::Caller;
-use crate::raft::group::{
-    ChangeError, Group, Late, Leaderships, MembershipStatus, MetaRaft, MetaState, ProposeError, membership, meta,
-};
-use crate::raft::lease::{Acks, Walls};
+use crate::raft::group::{ChangeError, Group, Late, Leaderships, MembershipStatus, MetaGroup, MetaState, ProposeError};
+use crate::raft::lease::Walls;
 use crate::raft::level::known_level;
 use crate::raft::log::Space;
 use crate::raft::memory::MemoryAccounts;
@@ -67,8 +65,7 @@ pub struct Replication {
     /// The address that this node announces. The topology may still have an older one.
     pub(super) announced: NodeInfo,
     /// `None` on a proxy.
-    pub(super) meta_raft: Option<MetaRaft>,
-    pub(super) meta_acks: Arc<Acks>,
+    pub(super) meta_group: Option<MetaGroup>,
     pub(super) meta: Arc<MetaState>,
     pub(super) transport: Transport,
     pub(super) tls: Tls,
@@ -132,7 +129,7 @@ impl Replication {
     }
 
     pub(crate) fn is_proxy(&self) -> bool {
-        self.meta_raft.is_none()
+        self.node.is_proxy()
     }
 
     pub fn tls(&self) -> &Tls {
@@ -475,7 +472,7 @@ impl Replication {
 
     /// True while this node leads the meta group.
     pub fn leads_meta(&self) -> bool {
-        self.meta_raft.as_ref().is_some_and(|raft| self.meta.leadership(raft).is_some())
+        self.meta_group.as_ref().is_some_and(|group| group.leadership().is_some())
     }
 
     /// Whether the founding plan is committed.
@@ -564,25 +561,25 @@ impl Replication {
     }
 
     pub async fn propose(&self, op: &MetaOp) -> Result<MetaOutcome, ProposeError> {
-        let raft = self.meta_raft.as_ref().ok_or(ProposeError::NotLeader)?;
-        let leader = self.meta.leadership(raft).ok_or(ProposeError::NotLeader)?;
+        let group = self.meta_group.as_ref().ok_or(ProposeError::NotLeader)?;
+        let leader = group.leadership().ok_or(ProposeError::NotLeader)?;
         self.check_address(op).await?;
-        meta::propose(raft, &self.meta, leader, op).await
+        group.propose(leader, op).await
     }
 
     pub fn meta_membership(&self) -> MembershipStatus {
-        self.meta_raft.as_ref().map(|raft| membership::status_with_answers(raft, &self.meta_acks)).unwrap_or_default()
+        self.meta_group.as_ref().map(MetaGroup::membership).unwrap_or_default()
     }
 
     pub fn membership(&self, group: &Group) -> MembershipStatus {
-        membership::status_with_answers(group.raft(), &group.acks)
+        group.membership()
     }
 
     /// Adds a learner to a group that this node leads. `group` may be `GroupId::META`.
     pub async fn add_learner(&self, group: GroupId, replica: ReplicaId, node: NodeId) -> Result<(), ChangeError> {
         match self.group(group) {
-            Some(group) => membership::add_learner(group.raft(), replica, node).await,
-            None => membership::add_learner(self.meta_raft_as(group)?, replica, node).await,
+            Some(group) => group.add_learner(replica, node).await,
+            None => self.meta_group_as(group)?.add_learner(replica, node).await,
         }
     }
 
@@ -590,22 +587,22 @@ impl Replication {
     /// node has a replica, but are removed from a data group.
     pub async fn change_voters(&self, group: GroupId, voters: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
-            Some(group) => membership::change_voters(group.raft(), voters, false).await,
-            None => membership::change_voters(self.meta_raft_as(group)?, voters, true).await,
+            Some(group) => group.change_voters(voters).await,
+            None => self.meta_group_as(group)?.change_voters(voters).await,
         }
     }
 
     /// Removes learners from a group that this node leads. `change_voters` does not remove existing learners.
     pub async fn remove_learners(&self, group: GroupId, gone: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
-            Some(group) => membership::remove_learners(group.raft(), gone).await,
-            None => membership::remove_learners(self.meta_raft_as(group)?, gone).await,
+            Some(group) => group.remove_learners(gone).await,
+            None => self.meta_group_as(group)?.remove_learners(gone).await,
         }
     }
 
     /// The meta replica, for a group that has no data replica here. Fails unless `group` is the meta group.
-    fn meta_raft_as(&self, group: GroupId) -> Result<&MetaRaft, ChangeError> {
-        let raft = self.meta_raft.as_ref().filter(|_| group == GroupId::META);
-        raft.ok_or_else(|| ChangeError(format!("group {group} has no replica here")))
+    fn meta_group_as(&self, group: GroupId) -> Result<&MetaGroup, ChangeError> {
+        let meta = self.meta_group.as_ref().filter(|_| group == GroupId::META);
+        meta.ok_or_else(|| ChangeError(format!("group {group} has no replica here")))
     }
 }

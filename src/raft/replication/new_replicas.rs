@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::raft::group::Group;
@@ -59,9 +58,7 @@ impl Replication {
     /// with the same `awaited`: openraft ignores a snapshot request while it is writing a snapshot, which may have
     /// begun too early.
     pub async fn prepare_for_replica(&self, group: &Group, awaited: &mut Option<AwaitedSnapshot>) -> bool {
-        // Use openraft's view, which lags the log's by a moment. openraft purges nothing until it knows of the
-        // snapshot.
-        let covered = group.raft().data_metrics().borrow_watched().snapshot.map(|last| last.index);
+        let covered = group.purgeable_index();
         let sizes = Sizes {
             log_bytes: group.log.bytes_since_snapshot(),
             log_bytes_max: self.log_bytes_max,
@@ -75,15 +72,14 @@ impl Replication {
         if !is_awaited || self.space.is_short() {
             // openraft defers the purge while it is sending this entry to a follower, but a new replica gets the
             // snapshot regardless. If there is no snapshot, nothing is purged.
-            let _ = group.raft().trigger().purge_log(0).await;
+            group.purge_first_entry().await;
             return true;
         }
         if awaited.is_none() {
             *awaited = Some(AwaitedSnapshot { index: group.applied_index(), asked: Instant::now() });
             tracing::info!(group = %group.id(), "a new replica waits for a snapshot of a long log");
         }
-        // A core that has stopped is reported elsewhere.
-        let _ = group.raft().trigger().snapshot().await;
+        group.trigger_snapshot().await;
         false
     }
 }

@@ -4,13 +4,8 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
-
 use crate::cluster::GroupId;
 use crate::raft::replication::handle::Replication;
-
-/// A replica of the meta group has caught up if it lacks at most this many committed entries.
-const META_LAG_ENTRIES_MAX: u64 = 64;
 
 impl Replication {
     /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`. Fails
@@ -87,11 +82,7 @@ impl Replication {
     }
 
     fn has_meta_caught_up(&self) -> bool {
-        let Some(raft) = &self.meta_raft else { return true };
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let positions = metrics.cluster_committed.zip(metrics.last_applied);
-        positions.is_some_and(|(committed, applied)| committed.index <= applied.index + META_LAG_ENTRIES_MAX)
+        self.meta_group.as_ref().is_none_or(|meta| meta.has_caught_up())
     }
 
     /// § A node that has just started, or is cut off, knows of no leader even if there is one. Were it ready, a rolling

@@ -11,14 +11,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::cluster::{GroupId, MetaOp, NodeId, ReplicaId, Topology};
 use crate::config::Storage;
 use crate::planted::{self, Bug};
-use crate::raft::group::Group;
 use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
 use crate::raft::types::LogId;
@@ -98,11 +96,8 @@ impl Replication {
         }
         let topology = self.topology();
         let votes = |group: GroupId, replica: ReplicaId| {
-            self.group(group).is_some_and(|group| {
-                let membership = group.state().applied().membership;
-                let is_in = |voters: &BTreeSet<u64>| voters.contains(&replica.0);
-                matches!(&membership.membership().get_joint_config()[..], [voters] if is_in(voters))
-            })
+            self.group(group)
+                .is_some_and(|group| matches!(&group.applied_voters()[..], [voters] if voters.contains(&replica)))
         };
         let stays =
             |group: GroupId, id: ReplicaId| topology.group(group).is_some_and(|info| info.replicas.contains_key(&id));
@@ -130,16 +125,12 @@ impl Replication {
         let (topology, stopped) = (self.topology(), self.recovery.stopped.load());
         let report = |(group, replica): (GroupId, ReplicaId)| match self.group(group) {
             _ if stopped.contains(&group) => Some((replica, ReplicaReport::Stopped)),
-            Some(group) if group.replica() == replica => Some((replica, report_of(&group))),
+            Some(group) if group.replica() == replica => {
+                let voters = group.logged_voters();
+                Some((replica, ReplicaReport::Running { last: group.log.last_log_id(), voters }))
+            }
             Some(_) | None => None,
         };
         topology.replicas_on(self.node).filter_map(report).collect()
     }
-}
-
-fn report_of(group: &Group) -> ReplicaReport {
-    let membership = group.raft().metrics().borrow_watched().membership_config.clone();
-    let ids = |voters: &BTreeSet<u64>| voters.iter().copied().map(ReplicaId).collect();
-    let voters = membership.membership().get_joint_config().iter().map(ids).collect();
-    ReplicaReport::Running { last: group.log.last_log_id(), voters }
 }

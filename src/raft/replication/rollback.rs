@@ -18,19 +18,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::storage::RaftStateMachine;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::config::Storage;
-use crate::raft::group::membership;
+use crate::raft::group::{Group, MembershipStatus};
 use crate::raft::lease::Acks;
 use crate::raft::log::NodeLog;
 use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
-use crate::raft::types::{LeaderId, TypeConfig};
+use crate::raft::types::LeaderId;
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);
 /// A peer that hangs delays a start by this much.
@@ -71,15 +70,24 @@ impl Acknowledged {
 
 /// Tells the nodes whose replicas were found to be rolled back, until those replicas are gone. Runs until aborted.
 pub async fn report_rollbacks(replication: Arc<Replication>) {
-    let Some(meta_raft) = &replication.meta_raft else { return };
+    let Some(meta) = &replication.meta_group else { return };
     loop {
         tokio::time::sleep(until_tick(TELL_INTERVAL)).await;
         let mut groups = replication.groups();
         groups.retain(|group| !group.acks.rolled_back().is_empty());
-        tokio::join!(
-            replication.report_in(GroupId::META, meta_raft, &replication.meta_acks),
-            join_all(groups.iter().map(|group| replication.report_in(group.id(), group.raft(), &group.acks))),
-        );
+        let in_meta = async {
+            for follower in replication.report_in(GroupId::META, || meta.membership(), &meta.acks).await {
+                meta.accept_loss_of(follower).await;
+                meta.acks.forget(follower);
+            }
+        };
+        let in_group = async |group: Arc<Group>| {
+            for follower in replication.report_in(group.id(), || group.membership(), &group.acks).await {
+                group.accept_loss_of(follower).await;
+                group.acks.forget(follower);
+            }
+        };
+        tokio::join!(in_meta, join_all(groups.into_iter().map(in_group)));
     }
 }
 
@@ -144,23 +152,24 @@ impl Replication {
         }
     }
 
-    async fn report_in<SM: RaftStateMachine<TypeConfig>>(
+    /// Tells the nodes of a group's rolled-back replicas. Returns the replicas whose loss the operator has accepted.
+    async fn report_in(
         &self,
         group: GroupId,
-        raft: &openraft::Raft<TypeConfig, SM>,
+        membership: impl Fn() -> MembershipStatus,
         acks: &Acks,
-    ) {
+    ) -> Vec<ReplicaId> {
+        let mut accepted = Vec::new();
         for replica in acks.rolled_back() {
-            match membership::status(raft).members.get(&replica) {
+            match membership().members.get(&replica) {
                 Some(node) if self.tell(*node, group, replica).await == Some(Answer::LossAccepted) => {
-                    // Refused only if this replica no longer leads. A new leader expects nothing of the follower.
-                    let _ = raft.trigger().allow_next_revert(&replica.0, true).await;
-                    acks.forget(replica);
+                    accepted.push(replica);
                 }
                 Some(_) => (),
                 None => acks.forget(replica),
             }
         }
+        accepted
     }
 
     async fn tell(&self, node: NodeId, group: GroupId, replica: ReplicaId) -> Option<Answer> {

@@ -89,11 +89,8 @@ pub async fn watch_stalls(replication: Arc<Replication>) {
             let applied = before.applied.next(group.applied_index(), status.last_log_index);
             all.insert(group.id(), GroupProgress { applied, ..before.next(&status, &group.acks) });
         }
-        if replication.leads_meta() {
-            all.insert(
-                GroupId::META,
-                before(GroupId::META).next(&replication.meta_membership(), &replication.meta_acks),
-            );
+        if let Some(meta) = replication.meta_group.as_ref().filter(|meta| meta.leadership().is_some()) {
+            all.insert(GroupId::META, before(GroupId::META).next(&meta.membership(), &meta.acks));
         }
         replication.progress.store(Arc::new(all));
     }

@@ -13,7 +13,7 @@ use crate::cluster::{
     ClusterStatus, DiskSpace, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress, MoveState, MoveStatus,
     NodeId, NodeMemory, NodeState, NodeStatus, ReplicaId, ReplicaStatus, Topology,
 };
-use crate::raft::group::{Group, MembershipStatus, membership};
+use crate::raft::group::{Group, MembershipStatus};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::stalls::Stall;
 use crate::raft::transport::{ASK_BYTES_MAX, Ask};
@@ -63,7 +63,7 @@ impl LedGroup {
     fn of_group(replication: &Replication, group: &Group) -> Self {
         let topology = replication.topology();
         let departing = topology.group(group.id()).map(|info| info.departing.keys().copied().collect());
-        let members = membership::members_at_rest(&group.state().applied().membership);
+        let members = group.members_at_rest();
         let keys = Some(group.keyspace().counters().keys);
         let (moved, move_trouble, space) = (group.moved(), group.move_trouble(), group.space());
         let departing = departing.unwrap_or_default();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Coordinator, all_groups};
 use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, RouteTable, Topology};
-use crate::raft::group::{LeaderSighting, Leaderships, Replica, leader_transfer, membership};
+use crate::raft::group::{LeaderSighting, Leaderships, Replica};
 use crate::slot::Slot;
 
 /// How long requests are not routed to a leader whose connection was lost. Elections take less, even on a busy machine.
@@ -98,17 +98,9 @@ impl Coordinator {
     /// Starts early elections in the groups that `lost` led, since its process has most likely ended.
     fn succeed(&mut self, lost: NodeId) {
         let known = (self.leaderships(), self.replication.late.load_full());
-        for (group, (own, replica)) in &self.replicas {
+        for (group, (_, replica)) in &self.replicas {
             if let Some(leader) = self.hints.leader(*group).filter(|leader| leader.node == lost) {
-                let (raft, timers) = (replica.group.raft().clone(), self.start.seed.timers);
-                self.proposals.spawn(leader_transfer::succeed(
-                    raft,
-                    *group,
-                    *own,
-                    leader.replica,
-                    known.clone(),
-                    timers,
-                ));
+                self.proposals.spawn(replica.group.succeed(leader.replica, known.clone(), self.start.seed.timers));
             }
         }
     }
@@ -202,7 +194,7 @@ impl Coordinator {
         let within = 2 * self.start.seed.timers.election_max;
         match self.replicas.get(&group) {
             Some((_, replica)) => replica.hears_quorum(within),
-            None => group == GroupId::META && self.meta.hears_quorum(within),
+            None => group == GroupId::META && self.meta.group.hears_quorum(within),
         }
     }
 
@@ -240,7 +232,7 @@ impl Coordinator {
         for (group, (_, replica)) in &self.replicas {
             let can_lead_now = !late.contains(group) && (is_back || was_late.contains(&(peer, *group)));
             let own = &replica.group;
-            let is_member = || membership::status(own.raft()).members.values().any(|node| *node == peer);
+            let is_member = || own.membership().members.values().any(|node| *node == peer);
             if can_lead_now && own.leads() && !own.refuses_writes() && is_member() {
                 let own = own.clone();
                 // If this stamp fails, `upkeep` logs the next one.
@@ -309,8 +301,8 @@ impl Coordinator {
     /// The node of a replica, taken from the Raft membership, which still lists replicas that the topology has dropped.
     fn node_of(&self, group: GroupId, replica: ReplicaId) -> Option<NodeId> {
         let status = match self.replicas.get(&group) {
-            Some((_, replica)) => membership::status(replica.group.raft()),
-            None => membership::status(&self.meta.raft),
+            Some((_, replica)) => replica.group.membership(),
+            None => self.meta.group.membership(),
         };
         status.members.get(&replica).copied()
     }
