@@ -25,15 +25,17 @@
 //! | 4 | [`acl`] | ACL rules and files, and the check of a request against them |
 //! | 4 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
 //! | 4 | `daemon` | logging, signals and service managers |
-//! | 5 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
-//! | 5 | `files` | configuration files, and records of what a node was started with |
-//! | 6 | [`server`] | client connections, pipelines, the commands that a node answers itself |
-//! | 6 | `client` | the connection of the operator's commands to a server |
-//! | 7 | `web` | the HTTP port: probes, metrics, the status page and the API |
-//! | 7 | `transfer` | imports, backups, and following a Redis |
-//! | 8 | [`node`] | wiring the layers together; starting and stopping them in order |
-//! | 9 | [`admin`] | the command line |
-//! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
+//! | 5 | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
+//! | 6 | `replication` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
+//! | 7 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
+//! | 7 | `files` | configuration files, and records of what a node was started with |
+//! | 8 | [`server`] | client connections, pipelines, the commands that a node answers itself |
+//! | 8 | `client` | the connection of the operator's commands to a server |
+//! | 9 | `web` | the HTTP port: probes, metrics, the status page and the API |
+//! | 9 | `transfer` | imports, backups, and following a Redis |
+//! | 10 | [`node`] | wiring the layers together; starting and stopping them in order |
+//! | 11 | [`admin`] | the command line |
+//! | 11 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where
 //! the long-lived tasks are. `docs/internals/contributing.md` shows how to add a command.
@@ -43,6 +45,7 @@
 
 pub mod acl;
 pub mod admin;
+mod bootstrap;
 mod client;
 pub mod clock;
 pub mod cluster;
@@ -62,6 +65,7 @@ pub mod raft;
 pub mod random;
 mod rdb;
 pub mod rebalance;
+mod replication;
 pub mod script;
 pub mod server;
 #[cfg(test)]

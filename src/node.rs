@@ -7,7 +7,7 @@
 //! # Tasks
 //!
 //! These are the node's own long-lived tasks. The others are listed in the `mod.rs` of `server`, `raft/group` and
-//! `raft/replication`.
+//! `replication`.
 //!
 //! | task | wakes on | does | in |
 //! |---|---|---|---|
@@ -64,18 +64,19 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::serving::Serving;
+use crate::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
+use crate::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
 use crate::clock::until_tick;
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
 use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::platform;
-use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
-use crate::raft::{
-    self, FormationConfig, JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, OpenPort, RealDisk, Recovered,
-    Replication, Transport,
-};
+use crate::raft::{self, JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, RealDisk, Recovered, Transport};
 use crate::rebalance;
+use crate::replication::{
+    Replication, check_no_copy_over, find_peers, report_rollbacks, watch_membership, watch_stalls,
+};
 use crate::server::{Meeting, Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use crate::web::{Health, keep_metrics, responder, serve_pages, tell_waits, watch_health};
 use crate::workers::Workers;
@@ -276,8 +277,8 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     let (replication, config) = (&shared.replication, &shared.config);
     background.spawn(rebalance::drive(replication.clone()));
     background.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    background.spawn(raft::watch_membership(replication.clone()));
-    background.spawn(raft::find_peers(replication.clone(), formation.intent.addresses.clone()));
+    background.spawn(watch_membership(replication.clone()));
+    background.spawn(find_peers(replication.clone(), formation.intent.addresses.clone()));
     background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
     background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     if replication.topology().storage() == Storage::Disk {
@@ -290,8 +291,8 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
         ));
     }
     background.spawn(warn_of_loopback(config.clone(), replication.clone()));
-    background.spawn(raft::watch_stalls(replication.clone()));
-    background.spawn(raft::report_rollbacks(replication.clone()));
+    background.spawn(watch_stalls(replication.clone()));
+    background.spawn(report_rollbacks(replication.clone()));
     background.spawn(replication.clone().roll_out_key());
     background.spawn(replication.clone().forget_absent_proxies());
     background.spawn(relay_messages(shared.clone()));
@@ -482,14 +483,14 @@ async fn find_cluster(
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Topology, OpenPort), NodeError> {
-    raft::check_no_copy_over(&formation.tls, &opened.1.record).await?;
+    check_no_copy_over(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
-    let (formed, open_port) = raft::form_keeping_port(&mut file, formation, &listen).await?;
+    let (formed, open_port) = form_keeping_port(&mut file, formation, &listen).await?;
     Ok((log, file, formed.topology, open_port))
 }
 
-/// § See `raft/bootstrap/power_loss.rs`. Returns what the node goes on with.
+/// § See `bootstrap/power_loss.rs`. Returns what the node goes on with.
 async fn settle_power_loss(
     config: &Config,
     (log, file, recovered): (NodeLog, NodeFile, Recovered),

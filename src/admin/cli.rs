@@ -15,12 +15,12 @@ use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::{local, moving, reset_groups};
 use crate::admin::cluster_status::cluster_status;
+use crate::bootstrap::power_loss;
 use crate::client::{Access, AccessError, AccessFlags, check_health};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
 use crate::daemon::start_in_background;
 use crate::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use crate::node::NodeError;
-use crate::raft::power_loss;
 use crate::transfer::{self, BackupFlags, ImportFlags, MigrateFlags};
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);

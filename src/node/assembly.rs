@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::bootstrap::FormationConfig;
 use crate::cluster::{
     Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings,
 };
@@ -19,10 +20,13 @@ use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storag
 use crate::keyspace::HashSecret;
 use crate::node::NodeError;
 use crate::raft::{
-    self, Coordinator, Disk, FormationConfig, Fsync, MemoryAccounts, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed,
-    Replication, Room, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
+    self, Disk, Fsync, MemoryAccounts, NodeFile, NodeLog, Reads, ReplicaSeed, Room, SnapshotTurns, Space, Timers,
+    Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
+use crate::replication::{
+    Coordinator, PeerInbox, Replication, Start, announce_address, answer_questions, report_memory, watch_headroom,
+};
 use crate::slot::Slot;
 use crate::tls::Tls;
 
@@ -195,7 +199,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let replication = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&replication));
     let mut tasks = start_upkeep(config, &replication);
-    tasks.spawn(raft::answer_questions(replication.clone(), questions_received));
+    tasks.spawn(answer_questions(replication.clone(), questions_received));
     tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, replication, transport, tasks))
 }
@@ -205,10 +209,10 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
     tasks.spawn(replication.clone().keep_peer_ips(config.data_dir.clone()));
     tasks.spawn(replication.clone().replace_lost_replicas());
     if !config.is_socket_only() {
-        tasks.spawn(raft::announce_address(replication.clone()));
+        tasks.spawn(announce_address(replication.clone()));
     }
-    tasks.spawn(raft::report_memory(replication.clone()));
-    tasks.spawn(raft::watch_headroom(replication.clone()));
+    tasks.spawn(report_memory(replication.clone()));
+    tasks.spawn(watch_headroom(replication.clone()));
     tasks
 }
 

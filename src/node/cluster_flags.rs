@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 use crate::cluster::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
 use crate::config::{ConfigTable, LoadedConfig};
 use crate::files::FlagRecord;
-use crate::raft::{self, NodeFile, Replication};
+use crate::raft::{self, NodeFile};
 use crate::random;
+use crate::replication::{Replication, follow_config};
 
 pub struct ClusterFlags {
     directory: PathBuf,
@@ -56,7 +57,7 @@ impl ClusterFlags {
         let flags = change.map(|(source, values)| replication.config_change(source, values));
         let sets_nothing = flags.is_none();
         replication.start_config(flags);
-        background.spawn(raft::follow_config(replication.clone()));
+        background.spawn(follow_config(replication.clone()));
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.

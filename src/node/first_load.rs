@@ -21,9 +21,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::redis_files::RedisFiles;
+use crate::bootstrap::power_loss::LOG_DIRECTORY;
 use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
 use crate::node::NodeError;
-use crate::raft::power_loss::LOG_DIRECTORY;
 use crate::raft::{self, Membership, NodeFile, NodeLog, NodeRecord};
 use crate::server::{GatewayConnection, GatewayPeer, Shared};
 use crate::transfer::import_in_process;

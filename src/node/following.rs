@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::node::NodeError;
 use crate::protocol::OwnedArgs;
-use crate::raft::{FollowChange, FollowError};
+use crate::replication::{FollowChange, FollowError};
 use crate::server::{Shared, parse_replica_of};
 
 /// Waits for a leader, and has the cluster follow unless it has done so before. § An error stops the node, which would

@@ -16,9 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{NodeError, host_towards, open_log};
+use crate::bootstrap::{FormationConfig, power_loss};
 use crate::cluster::NodeId;
 use crate::config::Config;
-use crate::raft::{self, FormationConfig, NodeRecord, power_loss};
+use crate::raft::NodeRecord;
+use crate::replication::join_other;
 use crate::server::{self, Meeting, Shared};
 
 /// In the environment of a node that has started itself again: the reply that is owed to its standard input.
@@ -51,7 +53,7 @@ pub async fn meet(
     let mut formation = formation.clone();
     formation.info.host = host_towards(config, &address.host, address.port).unwrap_or(formation.info.host);
     let joined = match alone {
-        Ok(node) => raft::join_other(&formation, node, config.replicas, &address).await,
+        Ok(node) => join_other(&formation, node, config.replicas, &address).await,
         Err(reason) => Err(reason),
     };
     let aside = joined.and_then(|record| begin_anew(config, &record).map_err(|error| error.to_string()));

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 
+use crate::bootstrap::demands_password;
 use crate::cluster::{FIRST_LEVEL, Topology};
 use crate::config::LoadedConfig;
 use crate::files::{forget_password, had_password, record_password};
@@ -53,5 +54,5 @@ fn topology_with_peers(record: &NodeRecord) -> Option<&Topology> {
 
 async fn any_peer_has_password(topology: &Topology, record: &NodeRecord) -> bool {
     let peers = topology.nodes().iter().filter(|(node, _)| **node != record.node);
-    join_all(peers.map(|(_, info)| raft::demands_password(info.address()))).await.contains(&true)
+    join_all(peers.map(|(_, info)| demands_password(info.address()))).await.contains(&true)
 }

@@ -10,15 +10,14 @@ use tokio::task::JoinSet;
 use super::assembly::{INBOX_MAX, formation_config, transport_config};
 use super::serving::Serving;
 use super::{DRAIN_MAX, End, NodeError, certificates, check_ports, parameters_of, resident, start_reporting, users};
+use crate::bootstrap::{FormationConfig, OpenPort, ProxyWelcome, join_as_proxy};
 use crate::cluster::KeyState;
 use crate::config::{Config, ConfigTable, LoadedConfig};
 use crate::daemon::{LogControl, Service, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::platform;
-use crate::raft::{
-    self, FormationConfig, OpenPort, PeerInbox, ProxyRouter, ProxyStart, ProxyWelcome, RealDisk, Transport,
-    TransportConfig,
-};
+use crate::raft::{RealDisk, Transport, TransportConfig};
+use crate::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions, follow_config};
 use crate::server::{Shared, answer_peers, relay_messages};
 use crate::web::{Health, responder, serve_pages, tell_waits};
 use crate::workers::Workers;
@@ -44,7 +43,7 @@ pub(super) async fn serve(
 
     let formation = FormationConfig { tls, ..formation_config(&config, None) };
     let welcome = tokio::select! {
-        welcome = raft::join_as_proxy(&formation) => welcome?,
+        welcome = join_as_proxy(&formation) => welcome?,
         _ = &mut signal => return Ok(End::Stop),
         () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
     };
@@ -61,7 +60,7 @@ pub(super) async fn serve(
     // § Before the first client, or the proxy would admit anybody.
     shared.update_users();
     background.spawn(users::follow(shared.clone()));
-    background.spawn(raft::follow_config(replication.clone()));
+    background.spawn(follow_config(replication.clone()));
     background.spawn(relay_messages(shared.clone()));
     background.spawn(answer_peers(shared.clone()));
     background.spawn(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
@@ -141,6 +140,6 @@ fn connect(
         news,
         connections: connections_received,
     });
-    background.spawn(raft::answer_questions(router.replication(), questions_received));
+    background.spawn(answer_questions(router.replication(), questions_received));
     Ok((router, transport))
 }

@@ -1,13 +1,15 @@
-//! How a node gives up its replicas when it has lost acknowledged entries; see `raft/replication/rollback.rs`.
+//! How a node gives up its replicas when it has lost acknowledged entries; see `replication/rollback.rs`.
 //!
 //! It marks its data directory and starts again. That start finds the mark and joins the cluster as a new member.
 
 use std::io;
 
+use crate::bootstrap::power_loss;
 use crate::cluster::NodeId;
 use crate::config::Config;
 use crate::node::NodeError;
-use crate::raft::{NodeFile, NodeLog, Recovered, Replication, Transport, power_loss};
+use crate::raft::{NodeFile, NodeLog, Recovered, Transport};
+use crate::replication::Replication;
 
 /// The directory is marked, and the process has to start again.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::raft::OpenPort;
+use crate::bootstrap::OpenPort;
 use crate::server::{Listener, SentinelListener, Shared, serve_peers};
 
 pub struct Serving {

@@ -17,7 +17,8 @@ use crate::command::CommandNames;
 use crate::config::Config;
 use crate::files::PasswordHistory;
 use crate::node::NodeError;
-use crate::raft::{self, UserFailure};
+use crate::raft;
+use crate::replication::UserFailure;
 use crate::server::Shared;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

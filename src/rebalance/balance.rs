@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
-use crate::raft::{Replication, SlotLoad};
 use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
+use crate::replication::{Replication, SlotLoad};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// The interval between two samples of the slots' loads.

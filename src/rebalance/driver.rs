@@ -10,9 +10,10 @@ use tokio::time::Instant;
 
 use crate::clock::{Timestamp, until_tick};
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
-use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
+use crate::raft::{ChangeError, Group, Heir, MembershipStatus, halts};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
+use crate::replication::{AwaitedSnapshot, Replication};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces `INTERVAL` while a membership is being changed.

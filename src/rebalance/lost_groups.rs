@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
 use crate::config::Storage;
-use crate::raft::Replication;
 use crate::rebalance::quorum_loss::Survey;
+use crate::replication::Replication;
 
 /// What `CLUSTER KVORUM LOST-GROUPS` answers, as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]

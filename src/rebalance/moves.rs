@@ -17,9 +17,10 @@ use tokio::time::Instant;
 use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
 use crate::planted::{self, Bug};
-use crate::raft::{Attempt, CallMoveError, Group, Held, MoveOp, NoLeader, Outcome, Replication, STEP_WAIT_MAX, halts};
+use crate::raft::{Attempt, Group, Held, MoveOp, NoLeader, Outcome, halts};
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
+use crate::replication::{CallMoveError, Replication, STEP_WAIT_MAX};
 use crate::slot::Slot;
 
 /// How long a driver waits for a change before it looks again.

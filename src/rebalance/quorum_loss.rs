@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{GroupInfo, NodeId, ReplicaId, Topology};
-use crate::raft::{LogId, ReplicaReport};
+use crate::raft::LogId;
+use crate::replication::ReplicaReport;
 
 /// What is known about one group's replicas at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]

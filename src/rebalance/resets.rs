@@ -15,9 +15,10 @@ use tokio::time::Instant;
 use crate::clock::until_tick;
 use crate::cluster::{GroupId, MetaOp, Topology};
 use crate::config::Storage;
-use crate::raft::{Replication, promise};
+use crate::raft::promise;
 use crate::rebalance::quorum_loss::{Survey, new_homes};
 use crate::rebalance::scheduler::propose;
+use crate::replication::Replication;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Replaces `INTERVAL` while a fenced group waits for its reset.
@@ -91,7 +92,7 @@ impl Watch {
 mod tests {
     use super::*;
     use crate::cluster::{ReplicaId, fixture_memory_topology};
-    use crate::raft::ReplicaReport;
+    use crate::replication::ReplicaReport;
 
     #[tokio::test(start_paused = true)]
     async fn a_reset_waits_for_enough_confirmations_and_then_for_the_lease() {

@@ -14,12 +14,13 @@ use tokio::time::Instant;
 use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use crate::planted::{self, Bug};
-use crate::raft::{LedGroup, ProposeError, Replication, halts};
+use crate::raft::{ProposeError, halts};
 use crate::rebalance::absence::Watch;
 use crate::rebalance::balance::{Balance, Batches, LOOK_INTERVAL};
 use crate::rebalance::leaders::Leaders;
 use crate::rebalance::placement::{Situation, next_placement};
 use crate::rebalance::slots::{SlotWeights, Unable, next_slots, waits_for_moves};
+use crate::replication::{LedGroup, Replication};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces `INTERVAL` while a step is in progress.

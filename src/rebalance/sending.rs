@@ -8,9 +8,8 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MoveId, MoveState};
 use crate::keyspace::{BucketExport, Delta, Encoded};
-use crate::raft::{
-    Attempt, CallMoveError, Group, Held, MoveAnswer, MoveOp, PART_BYTES, Replication, STEP_WAIT_MAX, checksum_of, halts,
-};
+use crate::raft::{Attempt, Group, Held, MoveOp, checksum_of, halts};
+use crate::replication::{CallMoveError, MoveAnswer, PART_BYTES, Replication, STEP_WAIT_MAX};
 use crate::slot::{KeySlot, Slot};
 
 /// A page fits in one message, unless a single key is too long for that.

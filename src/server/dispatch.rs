@@ -11,7 +11,8 @@ use crate::command::{
     TransactionCommand, WireError,
 };
 use crate::protocol::Args;
-use crate::raft::{Group, Route};
+use crate::raft::Group;
+use crate::replication::Route;
 use crate::script::{Program, script_flags};
 use crate::server::client::{Queued, Session, Transaction};
 use crate::server::commands;

@@ -1,5 +1,5 @@
 //! !Forms the cluster for a machine whose node belongs to no cluster yet, or may have lost acknowledged entries. It
-//! founds or joins as `raft/bootstrap/formation.rs` and `raft/bootstrap/power_loss.rs` do, but the simulation delivers
+//! founds or joins as `bootstrap/formation.rs` and `bootstrap/power_loss.rs` do, but the simulation delivers
 //! its questions to the peers directly.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::bootstrap::{Newcomer, power_loss};
 use crate::cluster::{Action, Address, ClusterId, FormingNode, GroupId, MetaOp, NodeId, PlanSeed, Probe, Topology};
 use crate::node;
-use crate::raft::power_loss;
-use crate::raft::{Membership, Newcomer, NodeFile, NodeRecord, known_level};
+use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
 use crate::random;
 use crate::simulation::node::Machine;
 

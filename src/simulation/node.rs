@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::bootstrap::power_loss;
 use crate::clock::{self, Boottime, Timestamp};
 use crate::cluster::Address;
 use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
 use crate::node::{self, Ground};
-use crate::raft::power_loss;
 use crate::raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
 use crate::random;
 use crate::random::simulated::Chance;

@@ -2,7 +2,7 @@
 
 use crate::cluster::{GroupId, UserEdits, UserRules};
 use crate::config::Storage;
-use crate::raft::UserFailure;
+use crate::replication::UserFailure;
 use crate::simulation::bank_scripts::hand_over;
 use crate::simulation::exact_clients::{CLOSED, ExactClient, ExactLoad, KEYS};
 use crate::simulation::scenario::{ByLength, Scenario};

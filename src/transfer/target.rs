@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::command::{FunctionError, parse_integer};
 use crate::config::HostPort;
 use crate::protocol::Frame;
-use crate::raft::{ConfigureError, FollowError, UserFailure};
+use crate::replication::{ConfigureError, FollowError, UserFailure};
 use crate::slot::{KeySlot, SLOT_COUNT};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);

@@ -158,7 +158,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.expect("cp runs").success());
 }
 
-/// It becomes a new member, which takes several files' replacement (`raft/bootstrap/power_loss.rs`).
+/// It becomes a new member, which takes several files' replacement (`bootstrap/power_loss.rs`).
 #[test]
 fn a_node_that_lost_power_and_whose_way_back_fails_at_any_operation_is_one_member_in_the_end() {
     let Some((mut cluster, shim)) = prepare(3, &["--groups", "1", "--appendfsync", "everysec"]) else { return };

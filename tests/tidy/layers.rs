@@ -25,18 +25,20 @@ const LAYERS: &[(&str, u32)] = &[
     ("acl", 4),
     ("raft", 4),
     ("daemon", 4),
-    ("rebalance", 5),
-    ("files", 5),
-    ("client", 6),
-    ("server", 6),
-    ("web", 7),
-    ("transfer", 7),
-    ("node", 8),
-    ("admin", 9),
-    ("simulation", 9),
-    ("fuzzing", 9),
-    ("main", 10),
-    ("lib", 10),
+    ("bootstrap", 5),
+    ("replication", 6),
+    ("rebalance", 7),
+    ("files", 7),
+    ("client", 8),
+    ("server", 8),
+    ("web", 9),
+    ("transfer", 9),
+    ("node", 10),
+    ("admin", 11),
+    ("simulation", 11),
+    ("fuzzing", 11),
+    ("main", 12),
+    ("lib", 12),
 ];
 /// The layers inside a folder, from lowest to highest: its sub-folders and its loose files, without `.rs`. Each may
 /// import only from those before it. Test and fuzzing code may import from all of them and needs no entry.
@@ -59,12 +61,10 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "snapshot",
             "transport",
             "state_machine",
-            "calls",
-            "bootstrap",
             "memory",
             "group",
-            "replication",
             "offline",
+            "released",
         ],
     ),
     (
@@ -114,6 +114,8 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
 /// Layers 0 to 3 know neither tasks nor sockets nor files; these crates would bring them in.
 const PURE_LAYER_MAX: u32 = 3;
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp", "hyper::"];
+/// This file only keeps released paths alive, and is the one place where a layer names higher ones.
+const RELEASED_PATHS: &str = "src/raft/released.rs";
 const IMPURE_EXCEPTIONS: &[&str] = &["platform", "tls", "workers"];
 
 fn layer(module: &str) -> Option<u32> {
@@ -123,7 +125,7 @@ fn layer(module: &str) -> Option<u32> {
 #[test]
 fn files_use_lower_layers_only() {
     let mut offences = Vec::new();
-    for source in sources().iter().filter(|source| source.is_library()) {
+    for source in sources().iter().filter(|source| source.is_library() && source.path != RELEASED_PATHS) {
         let own = source.module();
         let Some(own_layer) = layer(own) else {
             offences.push(format!("{}: module '{own}' has no layer in tests/tidy/layers.rs", source.path));
@@ -137,6 +139,23 @@ fn files_use_lower_layers_only() {
         }
     }
     assert_none("A file imports only from lower layers, never sideways or up.", &offences);
+}
+
+#[test]
+fn released_paths_are_for_other_programs_only() {
+    let sources = sources();
+    let released = sources.iter().find(|source| source.path == RELEASED_PATHS).map(imports).unwrap_or_default();
+    let names: Vec<&String> = released.iter().filter_map(|import| import.path.last()).collect();
+    assert!(!names.is_empty(), "{RELEASED_PATHS} is missing");
+    let mut offences = Vec::new();
+    for source in sources.iter().filter(|source| source.is_library()) {
+        for import in imports(source).iter().filter(|import| import.path[0] == "raft") {
+            if import.path.get(1).is_some_and(|name| names.contains(&name)) {
+                offences.push(format!("{}:{}: {}", source.path, import.line, import.path.join("::")));
+            }
+        }
+    }
+    assert_none("Import these from the layer that defines them, not through raft.", &offences);
 }
 
 #[test]
@@ -273,10 +292,10 @@ fn the_layer_checks_find_each_kind_of_offence() {
     }
     for (path, text, count) in [
         ("src/raft/group/a.rs", "use crate::raft::group::handle::Group;", 0),
-        ("src/raft/replication/a.rs", "use crate::raft::group::{Group, meta, meta::propose};", 0),
-        ("src/raft/replication/a.rs", "use crate::raft::group::{handle::Group};", 1),
-        ("src/raft/replication/a.rs", "use super::super::group::handle::Group;", 1),
-        ("src/raft/replication/a.rs", "use crate::raft::group::meta::ProposeError;", 1),
+        ("src/raft/offline/a.rs", "use crate::raft::group::{Group, meta, meta::propose};", 0),
+        ("src/raft/offline/a.rs", "use crate::raft::group::{handle::Group};", 1),
+        ("src/raft/offline/a.rs", "use super::super::group::handle::Group;", 1),
+        ("src/raft/offline/a.rs", "use crate::raft::group::meta::ProposeError;", 1),
         ("src/node.rs", "use crate::raft::group::Group;", 1),
         ("bench/a.rs", "use kvorum::raft::group::Group;", 1),
     ] {

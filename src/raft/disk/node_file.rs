@@ -1,6 +1,6 @@
 //! `node.kvn` stores this node's identity and its last known state of the cluster. It is replaced as a whole: temporary
 //! file, fsync, rename, directory fsync. `node.kvn.next` replaces it when the node's data is set aside
-//! (`raft/bootstrap/power_loss.rs`).
+//! (`bootstrap/power_loss.rs`).
 //!
 //! ```text
 //! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord |
@@ -23,7 +23,7 @@ use crate::raft::level::{check_level, newer_format, version_in_magic};
 
 const MAGIC: &[u8; 8] = b"KVNODE01";
 const VERSION: u16 = 1;
-pub(in crate::raft) const FILE_NAME: &str = "node.kvn";
+pub(crate) const FILE_NAME: &str = "node.kvn";
 const NEXT_FILE_NAME: &str = "node.kvn.next";
 
 /// The folder in the data directory that holds the node's data from before it became a new member.
@@ -163,17 +163,17 @@ impl NodeFile {
     }
 
     /// Durably stores the record that the node will have once its data is set aside.
-    pub(in crate::raft) fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
+    pub(crate) fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
         write(directory, NEXT_FILE_NAME, record)
     }
 
-    pub(in crate::raft) fn has_next(directory: &Path) -> io::Result<bool> {
+    pub(crate) fn has_next(directory: &Path) -> io::Result<bool> {
         let path = directory.join(NEXT_FILE_NAME);
         path.try_exists().map_err(|error| named(directory, &error))
     }
 
     /// Makes the record stored by `write_next` the node's current record.
-    pub(in crate::raft) fn take_next(directory: &Path) -> io::Result<()> {
+    pub(crate) fn take_next(directory: &Path) -> io::Result<()> {
         let next = directory.join(NEXT_FILE_NAME);
         let renamed = fs::rename(&next, Self::path(directory)).and_then(|()| sync_directory(directory));
         renamed.map_err(|error| named(&next, &error))
@@ -185,7 +185,7 @@ impl NodeFile {
     }
 
     /// Returns once the record is durable.
-    pub(in crate::raft) fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
+    pub(crate) fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
         write(&self.directory, FILE_NAME, &record)?;
         self.record = record;
         Ok(())

@@ -62,14 +62,14 @@ pub struct TransferRequest {
 pub struct Group {
     pub(in crate::raft) state: Arc<GroupState>,
     pub(super) raft: GroupRaft,
-    pub(in crate::raft) log: GroupLog,
+    pub(crate) log: GroupLog,
     pub(in crate::raft) queue: Submissions,
     pub(super) transfers: mpsc::Sender<TransferRequest>,
     pub(in crate::raft) leads: watch::Receiver<bool>,
-    pub(in crate::raft) acks: Arc<Acks>,
+    pub(crate) acks: Arc<Acks>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) memory: Arc<MemoryAccounts>,
-    pub(in crate::raft) account: Arc<Account>,
+    pub(crate) account: Arc<Account>,
     pub(super) read_index_wait: Duration,
     pub(super) read_rounds: ReadRounds,
     /// See `has_caught_up`.
@@ -93,7 +93,7 @@ impl Group {
         &self.state.keyspace
     }
 
-    pub(in crate::raft) fn state(&self) -> &Arc<GroupState> {
+    pub(crate) fn state(&self) -> &Arc<GroupState> {
         &self.state
     }
 
@@ -191,7 +191,7 @@ impl Group {
     /// since the process started, its applied index came close to the quorum's commit index. A voter learns the commit
     /// index from heartbeats, so the answer is false before the first heartbeat. It is always true for a learner, which
     /// counts in no quorum.
-    pub(in crate::raft) fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         let applied = self.state.applied();
         let is_close = || {
             let committed = self.raft.metrics().borrow_watched().cluster_committed.max(*self.state.heard_commit.lock());
@@ -290,7 +290,7 @@ impl Group {
     /// even if that request is unanswered or not yet sent. Two answers that sat in sockets while this leader was
     /// suspended could then confirm it after another leader was elected. So only the answers recorded in
     /// `raft/lease/acks.rs` count.
-    pub(in crate::raft) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
+    pub(crate) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
             while planted::leadership_goes_on() && !self.state.has_replayed() {
@@ -372,7 +372,7 @@ impl Group {
 
     /// Logs the group's time with an op that has no effect. Waits at most `STAMP_WAIT_MAX`, and returns true if the op
     /// is known to be committed.
-    pub(in crate::raft) async fn stamp(&self) -> bool {
+    pub(crate) async fn stamp(&self) -> bool {
         let outcome = tokio::time::timeout(STAMP_WAIT_MAX, self.submit(chunk_without_effect())).await;
         matches!(outcome, Ok(ChunkOutcome::Replied { .. }))
     }

@@ -3,7 +3,7 @@
 //!
 //! § The kernel drops data that it failed to write, so the next start finds a shorter log and no sign that anything is
 //! missing. A start that finds the marker therefore suspects a loss, as after a power failure
-//! (`raft/bootstrap/power_loss.rs`). The suspicion lasts until the loss is accepted, or until the log is set aside
+//! (`bootstrap/power_loss.rs`). The suspicion lasts until the loss is accepted, or until the log is set aside
 //! together with the marker.
 
 use std::io;

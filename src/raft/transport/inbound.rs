@@ -220,7 +220,7 @@ impl<'a> Inbound<'a> {
     ///
     /// § Raft never replaces committed entries, and openraft relies on that: it would assume that it already had the
     /// replacements, acknowledge them, and skip them. Replacements do arrive when the operator has accepted a loss and
-    /// a quorum has continued without this node (`raft/bootstrap/power_loss.rs`).
+    /// a quorum has continued without this node (`bootstrap/power_loss.rs`).
     fn is_of_other_history(&self, to: &Registered, vote: &Vote, mut named: impl Iterator<Item = LogId>) -> bool {
         let Some(applied) = to.port.applied(vote) else { return false };
         let is_other = named.any(|entry| !fit_one_log(entry, applied));

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use crate::cluster::GroupId;
-use crate::raft::{Channel, Route};
+use crate::raft::Channel;
+use crate::replication::Route;
 use crate::server::backup::leader::{Answer, HeldImage, Step};
 use crate::server::leader::{Call, Opening, seal, unseal};
 use crate::server::state::Shared;

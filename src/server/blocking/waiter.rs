@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use crate::cluster::{GroupId, NodeId};
 use crate::command::WireError;
 use crate::protocol::{OwnedArgs, Reply, Requests};
-use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
+use crate::raft::{BlockingRequest, ChunkOutcome, Group, Waiting};
+use crate::replication::Route;
 use crate::server::client::{Output, Session, compute_reply};
 use crate::server::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,

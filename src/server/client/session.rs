@@ -7,12 +7,13 @@ use bytes::Bytes;
 use tokio::sync::broadcast;
 
 use crate::acl::{DEFAULT_USER, Permissions};
+use crate::bootstrap::Callee;
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
 use crate::command::{AclError, Row};
 use crate::keyspace::Marking;
 use crate::protocol::{Args, Protocol};
-use crate::raft::{CallTicket, Callee, Channel};
+use crate::raft::{CallTicket, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};

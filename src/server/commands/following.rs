@@ -3,7 +3,8 @@
 use crate::cluster::LinkState;
 use crate::command::WireError;
 use crate::protocol::Args;
-use crate::raft::{FollowChange, FollowSource};
+use crate::raft::FollowSource;
+use crate::replication::FollowChange;
 use crate::server::commands::context::CommandContext;
 use crate::server::state::Shared;
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
-use crate::raft::Route;
+use crate::replication::Route;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 

@@ -10,7 +10,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::NodeId;
-use crate::raft::{CallTicket, Finding, OUTCOME_WAIT_MAX, Route};
+use crate::raft::{CallTicket, Finding, OUTCOME_WAIT_MAX};
+use crate::replication::Route;
 use crate::server::leader::deadline::{Deadline, route_group_after_long_work};
 use crate::server::leader::line::Line;
 use crate::server::leader::messages::Call;

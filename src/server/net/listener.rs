@@ -13,12 +13,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::bootstrap::{EarlyClient, OpenPort};
 use crate::clock::until_tick;
 use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
 use crate::platform::{self, SocketFile};
-use crate::raft::{EarlyClient, OpenPort};
 use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::{connection, handshake};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, Reply};
-use crate::raft::Route;
+use crate::replication::Route;
 use crate::server::client::{Queued, Transaction};
 use crate::server::evaluate::{Request, Work};
 use crate::server::leader::{moved, refusal_at, target_of};

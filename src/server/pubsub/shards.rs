@@ -13,7 +13,7 @@ use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
 use crate::protocol::Args;
-use crate::raft::Route;
+use crate::replication::Route;
 use crate::server::leader::moved;
 use crate::server::state::{Client, Shared};
 use crate::slot::KeySlot;

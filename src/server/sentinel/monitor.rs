@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::clock::until_tick;
 use crate::cluster::{Address, NodeId};
 use crate::config::HostPort;
-use crate::raft::Replication;
+use crate::replication::Replication;
 use crate::server::sentinel::directory::Directory;
 use crate::server::sentinel::isolation::{GroupNodes, is_cut_off};
 use crate::server::sentinel::view::{Instance, View};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::raft::{Group, Replication};
+use crate::raft::Group;
+use crate::replication::Replication;
 use crate::simulation::invariants::equal_replicas::EqualReplicas;
 use crate::simulation::invariants::installs::Installs;
 use crate::simulation::invariants::leases::Leases;

@@ -50,7 +50,7 @@ impl World {
         self.count("node left");
     }
 
-    /// Simulates a node's question to the others' client ports (`raft/replication/members.rs`), by which a node that
+    /// Simulates a node's question to the others' client ports (`replication/members.rs`), by which a node that
     /// missed its removal learns of it.
     pub(super) fn ask_standing(&mut self, node: usize) {
         let Some(id) = self.machines[node].shared().map(|shared| shared.replication.node()) else { return };

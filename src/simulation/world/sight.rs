@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::cluster::{GroupId, MetaRole, MoveId, ReplicaId};
 use crate::config::Storage;
-use crate::raft::{Group, Held, Route};
+use crate::raft::{Group, Held};
+use crate::replication::Route;
 use crate::simulation::invariants::Seen;
 use crate::simulation::world::{SETTLING_MS, World};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};

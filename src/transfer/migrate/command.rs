@@ -14,7 +14,7 @@ use super::failure::{Attempt, NOT_CUT_OVER};
 use super::sides::{Info, Sides};
 use crate::client::{Access, AccessFlags, Connection, progress, say};
 use crate::config::HostPort;
-use crate::raft::FollowError;
+use crate::replication::FollowError;
 use crate::transfer::error::TransferError;
 use crate::transfer::source::SourceLogin;
 use crate::transfer::target::Target;

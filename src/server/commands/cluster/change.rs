@@ -11,8 +11,8 @@ use std::time::Duration;
 use crate::cluster::{Address, ClusterView, GroupId, NodeId, Order, Topology};
 use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
-use crate::raft::Replication;
 use crate::rebalance;
+use crate::replication::Replication;
 use crate::server::commands::context::CommandContext;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);

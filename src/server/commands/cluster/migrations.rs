@@ -13,7 +13,7 @@ use crate::clock::Timestamp;
 use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{ClusterMigration, WireError, integer_argument};
 use crate::protocol::{Args, Reply};
-use crate::raft::Replication;
+use crate::replication::Replication;
 use crate::server::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{KeySlotRange, Migration, MigrationState, Shared};

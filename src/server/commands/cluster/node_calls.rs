@@ -1,4 +1,4 @@
-//! Answers the questions that other nodes ask at the client port (`raft/calls/`), and decides who may ask them.
+//! Answers the questions that other nodes ask at the client port (`bootstrap/calls/`), and decides who may ask them.
 //!
 //! § A node that joins is handed all data and the cluster key. It must prove the key or the password. Without a
 //! password, protected mode admits only nodes on this host. A client that ACL restricts must not get around its rules
@@ -7,12 +7,13 @@
 use std::sync::atomic::Ordering;
 
 use crate::acl::DEFAULT_USER;
+use crate::bootstrap::{Answer, Call, Callee, Newcomer, Origin, Proof, ProxyRequest};
 use crate::cluster::{Address, KEY_LEVEL, MetaOp};
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::files::acl_hash;
 use crate::protocol::{Args, Reply};
-use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, ProxyRequest, Replication, check_name};
+use crate::replication::{Replication, check_name};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{Meeting, Shared};
 

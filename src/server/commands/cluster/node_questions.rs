@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
+use crate::bootstrap::{Callee, Origin};
 use crate::command::WireError;
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::raft::{Callee, Origin};
 use crate::server::commands::cluster::node_calls::{self, Trust};
 use crate::server::state::Shared;
 use crate::tls::Stream;

@@ -12,7 +12,8 @@ use crate::cluster::{Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo
 use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument};
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
-use crate::raft::{NoLeader, PeerState, Replication};
+use crate::raft::{NoLeader, PeerState};
+use crate::replication::Replication;
 use crate::server::commands::cluster::change::{self, registered};
 use crate::server::commands::cluster::node_calls::{self, Trust};
 use crate::server::commands::cluster::replicas::{PortForm, ranges_with_followers};

@@ -12,7 +12,7 @@ use crate::cluster::{
 };
 use crate::command::{FunctionCommand, FunctionError, WireError, open_libraries};
 use crate::protocol::{Args, Reply};
-use crate::raft::LibraryFailure;
+use crate::replication::LibraryFailure;
 use crate::script::{Limits, ScriptError, Stop};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::is_flush_mode;

@@ -9,7 +9,7 @@ use bytes::Buf;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cluster::NodeId;
-use crate::raft::Replication;
+use crate::replication::Replication;
 
 /// A record takes no further counts or observations once they have this many bytes.
 pub const RECORD_BYTES: usize = 256 << 10;

@@ -1,0 +1,55 @@
+//! A cluster's requirements for a joining node. The node checks them before it asks to be registered. Otherwise it
+//! could become a member that never starts or never connects, and the scheduler would wait for it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Settings, WantedSettings};
+use crate::config::Storage;
+use crate::raft::{check_level, lease_objection};
+
+/// The request for the terms, which any member answers at its client port.
+pub const ASK_TERMS: [&[u8]; 1] = [b"TERMS"];
+
+/// Later versions may only append fields, because the nodes that most need to read this are those that are too old.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Terms {
+    pub level: u16,
+    pub settings: Settings,
+    /// The maximum election timeout of each running member, in milliseconds.
+    pub election_timeouts: BTreeSet<u32>,
+    /// An operator has set the number of groups, so `--groups` is ignored. Release 0.1 neither sends nor reads this.
+    #[serde(skip)]
+    pub is_group_count_set: bool,
+}
+
+impl Terms {
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(&(self, self.is_group_count_set)).expect("numbers encode")
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+        let (terms, rest) = postcard::take_from_bytes(bytes)?;
+        Ok(Self { is_group_count_set: postcard::from_bytes(rest).unwrap_or(false), ..terms })
+    }
+}
+
+/// Returns the settings to request in the join. `Err` says why a node of this version, with these settings and this
+/// maximum election timeout, cannot be a member of the cluster that sent `terms`.
+pub fn check_terms(
+    terms: &[u8],
+    wanted: WantedSettings,
+    storage: Option<Storage>,
+    election_timeout: Duration,
+) -> Result<WantedSettings, String> {
+    let terms = Terms::decode(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
+    check_level(terms.level)?;
+    terms.settings.check_storage(storage)?;
+    let groups = wanted.groups.filter(|_| !terms.is_group_count_set);
+    let wanted = WantedSettings { groups, ..wanted.with_hash_check_of(terms.settings) };
+    wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
+    let own = u32::try_from(election_timeout.as_millis()).unwrap_or(u32::MAX);
+    terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)
+}

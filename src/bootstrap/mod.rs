@@ -1,0 +1,23 @@
+//! How a node becomes a member of a cluster before any of its replicas runs.
+//!
+//! `formation` finds or founds a cluster, `join_requirements` checks that this node can join it, and `power_loss`
+//! handles a start after which acknowledged entries may be missing. Meanwhile `early_port` serves the client port with
+//! `early_answers`. `proxy_join` is how a proxy joins. All of them ask other nodes through `calls`.
+
+mod calls;
+mod early_answers;
+mod early_port;
+pub mod formation;
+mod join_requirements;
+pub mod power_loss;
+mod proxy_join;
+mod settings;
+
+pub use calls::Callee;
+pub(crate) use calls::{Answer, Call, Caller, Origin, Proof, WRONG_KEY};
+pub(crate) use early_port::{EarlyClient, OpenPort};
+pub use formation::{FormationError, Formed, Newcomer, form};
+pub(crate) use formation::{JoinFailure, Reporter, demands_password, form_keeping_port};
+pub use join_requirements::{ASK_TERMS, Terms, check_terms};
+pub(crate) use proxy_join::{ProxyRequest, ProxyWelcome, join_as_proxy};
+pub use settings::FormationConfig;

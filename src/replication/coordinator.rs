@@ -1,0 +1,547 @@
+//! The task that updates the state in `Replication`. It receives leader sightings, hints, connection changes and
+//! topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
+//! `leaders.rs` tracks the leaders and builds the route table.
+
+mod leaders;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::clock::until_tick;
+use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, Topology};
+use crate::config::ConfigTable;
+use crate::keyspace::HashSecret;
+use crate::raft::{
+    Founding, JOIN_ANEW, LeaderSighting, MetaReplica, NodeFile, Replica, ReplicaSeed, Transport, WRITTEN_AGAIN_MAX,
+    blocking, is_full, leader_transfer, retention, retire_replica,
+};
+use crate::replication::handle::Replication;
+use crate::replication::parts::Parts;
+use crate::replication::recovery::Recovery;
+use crate::tls::Tls;
+
+/// Hints are sent at every change, and also at this interval for peers that missed one.
+const HINT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often replicas that are still applying their logs are checked, so that peers soon learn when they can lead.
+const LATE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long the connection to a removed node is kept open.
+const PARTING: Duration = Duration::from_secs(3);
+
+const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Everything the coordinator is started with.
+pub struct Start {
+    pub file: NodeFile,
+    /// An earlier process has run as this member.
+    pub is_restart: bool,
+    /// The address that this node announces.
+    pub announced: NodeInfo,
+    pub topology: Topology,
+    pub seed: ReplicaSeed,
+    pub transport: Transport,
+    pub tls: Tls,
+    pub parameters: Arc<ConfigTable>,
+    /// The runtimes across which the replicas are spread.
+    pub runtimes: Vec<Handle>,
+    pub sightings: mpsc::Receiver<LeaderSighting>,
+    /// Hints from peers, encoded.
+    pub hints: mpsc::Receiver<(NodeId, bytes::Bytes)>,
+    /// Peers whose connection was made (true) or lost.
+    pub connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+/// Owns this node's replicas; see the module documentation.
+pub struct Coordinator {
+    replication: Arc<Replication>,
+    meta: MetaReplica,
+    plan: Option<FoundingPlan>,
+    replicas: BTreeMap<GroupId, (ReplicaId, Replica)>,
+    hints: Hints,
+    leads: BTreeSet<GroupId>,
+    /// Peers whose connection was lost recently, and when.
+    lost: BTreeMap<NodeId, Instant>,
+    /// Nodes that have long been disconnected from this node, and that no connected peer reaches either.
+    gone: BTreeSet<NodeId>,
+    leaderless: BTreeMap<GroupId, Instant>,
+    /// The groups in `leaderless` for which a warning has been logged.
+    leaderless_told: BTreeSet<GroupId>,
+    /// Peers that were recently removed from the cluster, and when.
+    parting: BTreeMap<NodeId, Instant>,
+    start: StartRest,
+    /// Groups whose replica is still starting. Starts run concurrently, so one slow snapshot does not delay the rest.
+    starting: BTreeSet<GroupId>,
+    /// Groups whose local replica was stopped during this process's life, and when.
+    stopped: BTreeMap<GroupId, Instant>,
+    /// Sightings from replicas that this task has not yet registered as started.
+    early: BTreeMap<GroupId, LeaderSighting>,
+    proposals: JoinSet<()>,
+    log_checked: Instant,
+    /// The newest topology could not be written to a full disk, and must be tried again.
+    untaken: bool,
+    /// The topology in use has slot owners that are not yet in the node file.
+    unwritten: bool,
+    started: (mpsc::Sender<StartedReplica>, mpsc::Receiver<StartedReplica>),
+}
+
+struct StartRest {
+    file: Arc<Mutex<NodeFile>>,
+    seed: ReplicaSeed,
+    runtimes: Vec<Handle>,
+    sightings: mpsc::Receiver<LeaderSighting>,
+    hint_messages: mpsc::Receiver<(NodeId, bytes::Bytes)>,
+    connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
+
+/// Capacity of the channel for started replicas. Further replicas wait for room in it.
+const STARTING_MAX: usize = 64;
+
+pub(super) fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
+    std::iter::once(GroupId::META).chain(topology.groups().keys().copied())
+}
+
+pub(super) fn set_peers(transport: &Transport, topology: &Topology) {
+    for (peer, info) in topology.nodes() {
+        transport.set_peer(*peer, &info.host, info.peer_port);
+    }
+}
+
+fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
+    let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == cluster::MetaRole::Voter);
+    Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect() }
+}
+
+fn no_longer_member() -> io::Error {
+    io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"))
+}
+
+impl Coordinator {
+    /// Starts the meta replica and returns; data replicas follow in `run`.
+    pub async fn start(start: Start) -> io::Result<Self> {
+        let Start { file, announced, topology, seed, transport, parameters, runtimes, .. } = start;
+        let Start { sightings, hints, connections, .. } = start;
+        let (node, topology) = (file.record.node, Arc::new(topology));
+        let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
+        set_peers(&transport, &topology);
+        // § Only the founder initializes the meta group. After a crash it does so again if its log is still empty.
+        let plan = file.plan().cloned();
+        let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
+        let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
+        let parts = Parts {
+            node,
+            announced,
+            meta: meta.group.state.clone(),
+            topology,
+            transport,
+            tls: start.tls,
+            parameters,
+            level: seed.level.clone(),
+            election_timeout: seed.timers.election_max,
+        };
+        let replication = Arc::new(Replication {
+            meta_group: Some(meta.group.clone()),
+            late: seed.late.clone(),
+            changes: seed.changes.clone(),
+            space: seed.space.clone(),
+            memory: seed.memory.clone(),
+            walls: seed.walls.clone(),
+            leaderships: seed.leaderships.clone(),
+            observer: seed.observer.clone(),
+            recovery: Recovery::new(seed.storage, start.is_restart),
+            log_bytes_max: seed.log_bytes_max,
+            ..Replication::without_replicas(parts)
+        });
+        let leaderless = BTreeMap::clone(&replication.leaderless.load());
+        let file = Arc::new(Mutex::new(file));
+        let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
+        Ok(Self::new(replication, meta, plan, leaderless, rest))
+    }
+
+    fn new(
+        replication: Arc<Replication>,
+        meta: MetaReplica,
+        plan: Option<FoundingPlan>,
+        leaderless: BTreeMap<GroupId, Instant>,
+        start: StartRest,
+    ) -> Self {
+        Self {
+            replication,
+            meta,
+            plan,
+            replicas: BTreeMap::new(),
+            hints: Hints::default(),
+            leads: BTreeSet::new(),
+            lost: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            leaderless,
+            leaderless_told: BTreeSet::new(),
+            parting: BTreeMap::new(),
+            start,
+            starting: BTreeSet::new(),
+            stopped: BTreeMap::new(),
+            early: BTreeMap::new(),
+            proposals: JoinSet::new(),
+            log_checked: Instant::now(),
+            untaken: false,
+            unwritten: false,
+            started: mpsc::channel(STARTING_MAX),
+        }
+    }
+
+    pub fn replication(&self) -> Arc<Replication> {
+        self.replication.clone()
+    }
+
+    /// Runs until `stop` changes, then stops every replica.
+    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        let mut topologies = self.meta.group.state.topology();
+        // Also take a topology that was applied before this subscription.
+        topologies.mark_changed();
+        let mut interval = tokio::time::interval(HINT_INTERVAL);
+        let mut late_interval = tokio::time::interval(LATE_INTERVAL);
+        late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let room = self.start.seed.space.room();
+        let mut first_replica = self.replication.recovery.first_replica.subscribe();
+        let mut ended = self.replication.recovery.ended.subscribe();
+        self.forget_removed();
+        self.arrange_replicas();
+        loop {
+            tokio::select! {
+                biased;
+                // A closed channel stops the node as well.
+                _ = stop.changed() => break,
+                _ = interval.tick() => {
+                    interval.reset_after(until_tick(HINT_INTERVAL));
+                    self.learn_missed_connections();
+                    self.look_for_late();
+                    self.replication.announce();
+                    self.propose_founding();
+                    self.forget_lost();
+                    self.look_for_leaders();
+                    self.part();
+                    self.replication.drop_forgotten_proxies();
+                    self.release_log();
+                    if std::mem::take(&mut self.untaken) {
+                        topologies.mark_changed();
+                    } else if std::mem::take(&mut self.unwritten) {
+                        let topology = self.replication.topology.load_full();
+                        self.write_down(topology).await;
+                    }
+                }
+                _ = late_interval.tick(), if self.replication.is_late() => self.look_again(),
+                // Announce low disk space at once: a leader refuses writes only when it knows that a majority is short.
+                () = room.lowered() => self.replication.announce(),
+                Some(sighting) = self.start.sightings.recv() => self.learn_sighting(sighting),
+                Some((from, bytes)) = self.start.hint_messages.recv() => self.learn_news(from, &bytes),
+                Some((node, connected)) = self.start.connections.recv() => self.learn_connection(node, connected),
+                Ok(()) = topologies.changed() => {
+                    let topology = topologies.borrow_and_update().clone();
+                    if let Some(topology) = topology {
+                        self.take_topology(topology).await;
+                    }
+                }
+                Ok(()) = first_replica.changed() => self.arrange_replicas(),
+                Ok(()) = ended.changed() => {
+                    self.stop_outdated().await;
+                    self.arrange_replicas();
+                    self.publish();
+                }
+                Some(started) = self.started.1.recv() => self.take_replica(started).await,
+            }
+        }
+        for (_, (_, replica)) in self.replicas {
+            replica.stop().await;
+        }
+        self.meta.stop().await;
+    }
+
+    /// The founding plan is the meta log's first op. Whichever founding node leads proposes it until it is applied.
+    fn propose_founding(&mut self) {
+        if self.meta.group.state.is_founded() {
+            self.plan = None;
+        }
+        if let Some(plan) = &self.plan
+            && self.replication.leads_meta()
+        {
+            let (replication, op) = (self.replication.clone(), MetaOp::Found(Box::new(plan.clone())));
+            self.proposals.spawn(async move {
+                if let Err(error) = replication.propose(&op).await {
+                    tracing::info!(%error, "the founding plan is not in the meta log yet");
+                }
+            });
+        }
+        while self.proposals.try_join_next().is_some() {}
+    }
+
+    /// Keeps the shared log within its size limit. A segment stays until every group is purged past it, so a quiet
+    /// group, above all the meta group, would pin every segment. When the log is longer than the busy groups alone
+    /// would keep it, the groups that pin the oldest segments are made to release them.
+    fn release_log(&mut self) {
+        if self.log_checked.elapsed() < LOG_CHECK_INTERVAL {
+            return;
+        }
+        self.log_checked = Instant::now();
+        self.cover_leaderless();
+        let seed = &self.start.seed;
+        let data_bytes = |replica: &Replica| replica.group.keyspace().counters().bytes;
+        let all_data: u64 = self.replicas.values().map(|(_, replica)| data_bytes(replica)).sum();
+        let usual = retention::log_bytes_of(self.replicas.len(), seed.log_bytes_max);
+        // § When the disk is short of space, which the log alone may have caused, the log is limited to the size of the
+        // snapshots that would replace it.
+        let is_short = seed.space.is_short();
+        let bytes_max = if is_short { usual.min(all_data) } else { usual };
+        // A follower that is sent a snapshot needs the entries after it. They are held, but only up to this larger
+        // limit.
+        let overdue = seed.log.pins(usual.saturating_add(all_data.saturating_mul(2)));
+        let mut granted = 0u64;
+        for pin in seed.log.pins(bytes_max) {
+            let log = seed.log.group(pin.group, pin.replica);
+            if (pin.group, pin.replica) == (GroupId::META, self.meta.group.state.replica) {
+                self.proposals.spawn(self.meta.group.release_log(log, pin));
+                continue;
+            }
+            let replica = self.replicas.get(&pin.group).filter(|(id, _)| *id == pin.replica);
+            let Some((_, replica)) = replica else { continue };
+            let may_go = if !is_short {
+                replica.group.acks.held().is_none() || overdue.iter().any(|other| other.group == pin.group)
+            } else if pin.snapshot > pin.purged {
+                true
+            } else {
+                // § All snapshots started in this round must fit together. A snapshot that does not fit is skipped, and
+                // smaller ones may still be written.
+                let wanted = granted.saturating_add(data_bytes(replica));
+                let fits = seed.space.holds_snapshots_of(wanted);
+                granted = if fits { wanted } else { granted };
+                fits
+            };
+            if may_go {
+                self.proposals.spawn(replica.group.release_log(log, pin));
+            }
+        }
+    }
+
+    /// § Snapshots the groups that have long been leaderless. The commit index is known only in memory, so after a
+    /// restart without a quorum their entries could not be applied. If those entries were too many to rewrite, they
+    /// would pin all later segments for as long as the other nodes were away.
+    fn cover_leaderless(&mut self) {
+        for (_, replica) in self.leaderless_told.iter().filter_map(|group| self.replicas.get(group)) {
+            let (group, log) = (replica.group.clone(), &replica.group.log);
+            let covers_more =
+                group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
+            if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {
+                // openraft ignores the request while it is building a snapshot, so it is repeated at the next check.
+                self.proposals.spawn(async move { group.trigger_snapshot().await });
+            }
+        }
+    }
+
+    /// Deletes the logs and directories of replicas that the topology has removed, whether just now, before a crash, or
+    /// while this node was down.
+    fn forget_removed(&mut self) {
+        let topology = self.replication.topology.load_full();
+        let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.node).collect();
+        kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
+        kept.insert((GroupId::META, self.meta.group.state.replica));
+        let seed = &self.start.seed;
+        for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
+            self.proposals.spawn(async move {
+                let removed = directory.clone();
+                // A failure is retried at the next topology change or start.
+                if let Err(error) = blocking(move || retire_replica(&removed)).await.flatten() {
+                    tracing::warn!(%error, directory = %directory.display(), "a removed replica's directory stays");
+                }
+            });
+        }
+    }
+
+    fn own_replica(&self, group: GroupId) -> Option<ReplicaId> {
+        if group == GroupId::META {
+            return Some(self.meta.group.state.replica);
+        }
+        self.replicas.get(&group).map(|(replica, _)| *replica)
+    }
+
+    async fn take_topology(&mut self, topology: Arc<Topology>) {
+        self.replication.drop_forgotten_proxies();
+        if !topology.proxies().is_empty() {
+            // The news carries the epoch, which tells proxies that there is a new topology to copy.
+            self.replication.announce();
+        }
+        // § Replicas are started and stopped only by a topology that is in the node file. A change of slots alone need
+        // not wait for the file, because each group knows which slots it owns and redirects requests for others. The
+        // file is written later, so clients of a moved slot wait neither for the write nor for a full disk.
+        if topology.differs_in_slots_alone(&self.replication.topology.load()) {
+            self.unwritten = true;
+            self.replication.topology.store(topology);
+            return self.publish();
+        }
+        let node = self.replication.node;
+        set_peers(&self.replication.transport, &topology);
+        for peer in self.replication.topology.load().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
+            self.parting.entry(*peer).or_insert_with(Instant::now);
+        }
+        self.part();
+        self.hints.forget_dissolved(&topology);
+        // § Write the file before removing any replica. If the file still named a removed replica, the next start would
+        // bring it back empty under its old id.
+        if !self.write_down(topology.clone()).await {
+            return;
+        }
+        if topology.node(node).is_none() {
+            // This node was removed. Until it stops, it keeps using the last topology that included it.
+            return self.replication.mark_removed();
+        }
+        self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
+        self.replication.topology.store(topology);
+        self.stop_outdated().await;
+        self.arrange_replicas();
+        self.publish();
+    }
+
+    /// Writes the node file, and returns false if that fails. A full disk is retried later; any other error stops the
+    /// node.
+    async fn write_down(&mut self, topology: Arc<Topology>) -> bool {
+        let file = self.start.file.clone();
+        let written = blocking(move || file.lock().update_topology(&topology)).await;
+        match written.and_then(|written| written) {
+            Ok(()) => {
+                self.unwritten = false;
+                self.replication.transport.set_key_state(self.start.file.lock().record.key_state());
+            }
+            Err(error) if is_full(&error) => {
+                self.untaken = true;
+                return false;
+            }
+            Err(error) => {
+                self.fail(format!("cannot write the node file: {error}"));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Drops removed peers after `PARTING`. The delay lets a removed node receive the entry that tells it of its
+    /// removal.
+    fn part(&mut self) {
+        let transport = &self.replication.transport;
+        self.parting.retain(|node, since| {
+            let stays = since.elapsed() < PARTING && transport.is_connected(*node);
+            if !stays {
+                transport.remove_peer(*node);
+            }
+            stays
+        });
+    }
+
+    fn fail(&self, reason: String) {
+        // A full channel means that the node is stopping for another reason already.
+        let _ = self.start.seed.failed.try_send(reason);
+    }
+
+    /// Stops the replicas that the topology no longer assigns to this node. Also stops an empty replica that has since
+    /// been named its group's initializer, so that it initializes the group when it restarts; see
+    /// `GroupInfo::initializer`.
+    async fn stop_outdated(&mut self) {
+        let topology = self.replication.topology.load_full();
+        let wanted = self.replication.runnable_replicas(&topology);
+        let begins = |group: &GroupId, (id, replica): &(ReplicaId, Replica)| {
+            let is_named = topology.group(*group).is_some_and(|info| info.initializer == *id);
+            is_named && replica.group.log.last_log_id().is_none()
+        };
+        let is_outdated = |group: &GroupId, running: &(ReplicaId, Replica)| {
+            wanted.get(group) != Some(&running.0) || begins(group, running)
+        };
+        let outdated: Vec<GroupId> = self
+            .replicas
+            .iter()
+            .filter(|(group, running)| is_outdated(group, running))
+            .map(|(group, _)| *group)
+            .collect();
+        for group in outdated {
+            let Some((id, replica)) = self.replicas.remove(&group) else { continue };
+            self.leads.remove(&group);
+            self.publish_groups();
+            self.replication.transport.deregister(group, id);
+            let stopped = replica.group.clone();
+            replica.stop().await;
+            self.stopped.insert(group, Instant::now());
+            // Freeing millions of keys takes a while, so do it on a blocking thread.
+            self.proposals.spawn(blocking(move || drop(stopped)).map(drop));
+        }
+        self.forget_removed();
+    }
+
+    /// Starts the replicas that the topology assigns to this node, and publishes which fenced groups have stopped here.
+    /// Call this after `stop_outdated`.
+    fn arrange_replicas(&mut self) {
+        let topology = self.replication.topology.load_full();
+        let is_stopped = |group: &GroupId| {
+            topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
+        };
+        self.replication
+            .recovery
+            .stopped
+            .store(Arc::new(topology.groups().keys().copied().filter(is_stopped).collect()));
+        for (group, replica) in self.replication.runnable_replicas(&topology) {
+            if self.replicas.contains_key(&group) || !self.starting.insert(group) {
+                continue;
+            }
+            let Some(info) = topology.group(group) else { continue };
+            let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
+            let runtime = self.start.runtimes[group.0 as usize % self.start.runtimes.len()].clone();
+            let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
+            // § A leader's lease may rest on answers given until the replica stopped, so the vote delay counts from
+            // then.
+            seed.started = self.stopped.remove(&group).unwrap_or(seed.started);
+            let secret = HashSecret(topology.hash_secret());
+            let target = runtime.clone();
+            runtime.spawn(async move {
+                let result = Replica::start(&seed, &target, group, replica, secret, founding).await;
+                // The coordinator is gone only when the node stops.
+                let _ = started.send((group, replica, result)).await;
+            });
+        }
+    }
+
+    async fn take_replica(&mut self, (group, id, result): StartedReplica) {
+        self.starting.remove(&group);
+        match result {
+            Ok(replica) => {
+                let handle = replica.group.clone();
+                let preferred = self.replication.topology.load().group(group).is_some_and(|info| info.preferred == id);
+                if preferred && handle.state().found_term > 0 {
+                    self.proposals.spawn(leader_transfer::stand_first(handle, self.start.seed.timers));
+                }
+                self.replicas.insert(group, (id, replica));
+                self.publish_groups();
+                if let Some(sighting) = self.early.remove(&group).filter(|sighting| sighting.replica == id) {
+                    self.learn_sighting(sighting);
+                }
+                // The topology may have changed during the start, and may even assign another replica of the group
+                // here.
+                self.stop_outdated().await;
+                self.arrange_replicas();
+                self.publish();
+            }
+            Err(error) => self.fail(format!("replica {id} of group {group} does not start: {error}")),
+        }
+    }
+
+    fn publish_groups(&self) {
+        let groups = self.replicas.iter().map(|(group, (_, replica))| (*group, replica.group.clone())).collect();
+        self.replication.groups.store(Arc::new(groups));
+    }
+}

@@ -1,0 +1,28 @@
+//! How much memory a node's replicas take, for INFO, /metrics and the cluster's status.
+
+use std::sync::atomic::Ordering;
+
+use crate::cluster::NodeMemory;
+use crate::replication::handle::Replication;
+
+impl Replication {
+    /// The memory used by the data of all local replicas, leaders and followers alike, and the limit on it.
+    pub fn memory(&self) -> NodeMemory {
+        let used_bytes = self.groups().iter().map(|group| group.keyspace().counters().bytes).sum();
+        NodeMemory { used_bytes, max_bytes: self.parameters.tunables().maxmemory_bytes }
+    }
+
+    /// Until `work` has finished, this node neither evicts nor refuses a write because of `maxmemory`.
+    pub(crate) async fn without_memory_limit<T>(&self, work: impl Future<Output = T>) -> T {
+        self.memory.is_limit_suspended.store(true, Ordering::Relaxed);
+        let outcome = work.await;
+        self.memory.is_limit_suspended.store(false, Ordering::Relaxed);
+        self.memory.refresh();
+        outcome
+    }
+
+    /// About how much memory the logs of the data replicas here take.
+    pub fn log_memory_bytes(&self) -> u64 {
+        self.groups().iter().map(|group| group.log.resident_bytes()).sum()
+    }
+}

@@ -1,0 +1,206 @@
+//! A proxy's counterpart of the coordinator: the task that turns the servers' news into routes.
+//!
+//! § A proxy sends no news itself, so its clock, disk and feature level enter no decision of a server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::cluster::{
+    Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, RouteTable, Topology,
+};
+use crate::config::ConfigTable;
+use crate::raft::{MetaState, Transport, check_level};
+use crate::replication::cluster_config::wait_until;
+use crate::replication::coordinator::{all_groups, set_peers};
+use crate::replication::handle::Replication;
+use crate::replication::parts::Parts;
+use crate::tls::Tls;
+
+/// The least time between two copies of the topology, which changes several times for each slot that moves.
+const COPY_PAUSE: Duration = Duration::from_millis(5);
+/// How long a starting proxy waits for servers that may be down.
+const LINKS_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A meta leader whose epoch stays behind the proxy's for this long was restored from an older copy.
+const BEHIND_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) struct ProxyStart {
+    pub node: NodeId,
+    pub announced: NodeInfo,
+    pub topology: Topology,
+    pub transport: Transport,
+    pub tls: Tls,
+    pub parameters: Arc<ConfigTable>,
+    pub level: Arc<AtomicU16>,
+    pub election_timeout: Duration,
+    pub news: mpsc::Receiver<(NodeId, Bytes)>,
+    pub connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+pub(crate) struct ProxyRouter {
+    replication: Arc<Replication>,
+    hints: Hints,
+    /// The epoch of each connected server's topology.
+    epochs: watch::Sender<BTreeMap<NodeId, Epoch>>,
+    leader_behind_since: Option<Instant>,
+    news: mpsc::Receiver<(NodeId, Bytes)>,
+    connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+impl ProxyRouter {
+    pub fn new(start: ProxyStart) -> Self {
+        let ProxyStart { node, announced, transport, tls, parameters, level, election_timeout, .. } = start;
+        let topology = Arc::new(start.topology);
+        // No replica has the id 0. This state only holds the copies of the topology.
+        let meta = Arc::new(MetaState::new(ReplicaId(0), 0, 0, level.clone(), Some(topology.clone())));
+        let parts = Parts { node, announced, meta, topology, transport, tls, parameters, level, election_timeout };
+        Self {
+            replication: Arc::new(Replication::without_replicas(parts)),
+            hints: Hints::default(),
+            epochs: watch::Sender::default(),
+            leader_behind_since: None,
+            news: start.news,
+            connections: start.connections,
+        }
+    }
+
+    pub fn replication(&self) -> Arc<Replication> {
+        self.replication.clone()
+    }
+
+    /// Returns only if the proxy has to start anew, with the reason. `listed` are the addresses of `--join`.
+    pub async fn run(self, listed: BTreeSet<Address>) -> String {
+        let (replication, epochs) = (self.replication(), self.epochs.subscribe());
+        tokio::select! {
+            biased;
+            reason = self.follow_servers() => reason,
+            reason = replication.keep_joined(&listed) => reason,
+            () = copy_topologies(&replication, epochs) => unreachable!("the router keeps the sender"),
+        }
+    }
+
+    async fn follow_servers(mut self) -> String {
+        let mut topologies = self.replication.newest_topologies();
+        topologies.mark_changed();
+        loop {
+            let outcome = tokio::select! {
+                biased;
+                Ok(()) = topologies.changed() => self.take_topology(),
+                Some(_) = self.connections.recv() => {
+                    self.forget_unlinked();
+                    self.publish();
+                    Ok(())
+                }
+                Some((server, bytes)) = self.news.recv() => {
+                    self.learn_news(server, &bytes);
+                    self.check_history()
+                }
+            };
+            if let Err(reason) = outcome {
+                return reason;
+            }
+        }
+    }
+
+    fn take_topology(&mut self) -> Result<(), String> {
+        let (replication, topology) = (&self.replication, self.replication.newest_topology());
+        check_level(topology.level())?;
+        replication.level.fetch_max(topology.level(), Ordering::Relaxed);
+        set_peers(&replication.transport, &topology);
+        for peer in replication.peers().iter().filter(|peer| topology.node(peer.node).is_none()) {
+            replication.transport.remove_peer(peer.node);
+        }
+        self.hints.forget_dissolved(&topology);
+        replication.topology.store(topology);
+        self.publish();
+        Ok(())
+    }
+
+    fn learn_news(&mut self, server: NodeId, bytes: &[u8]) {
+        let Ok((News { mut hints, connected, .. }, Postscript { epoch, ips })) = News::decode_with_postscript(bytes)
+        else {
+            return tracing::warn!(%server, "a server's leader hints were dropped");
+        };
+        self.replication.transport.hear_ips(&ips);
+        if self.epochs.borrow().is_empty() {
+            // Start afresh: a cluster restored from older copies has lower terms, which would never replace the old
+            // hints.
+            self.hints = Hints::default();
+        }
+        hints.forget_dissolved(&self.replication.topology());
+        self.epochs.send_if_modified(|epochs| epochs.insert(server, epoch) != Some(epoch));
+        let has_other_links = self.replication.connected.lock().insert(server, connected.clone()) != Some(connected);
+        // The server's link may have closed while its news was queued.
+        self.forget_unlinked();
+        if self.hints.merge(&hints) || has_other_links {
+            self.publish();
+        }
+    }
+
+    fn forget_unlinked(&self) {
+        let linked = self.replication.reachable();
+        self.replication.connected.lock().retain(|server, _| linked.contains(server));
+        self.epochs.send_if_modified(|epochs| epochs.extract_if(.., |server, _| !linked.contains(server)).count() > 0);
+    }
+
+    fn check_history(&mut self) -> Result<(), String> {
+        let leader = self.hints.leader(GroupId::META).filter(|_| self.replication.is_led(GroupId::META));
+        let epoch = leader.and_then(|leader| self.epochs.borrow().get(&leader.node).copied());
+        let is_behind = epoch.is_some_and(|epoch| epoch < self.replication.topology().epoch());
+        self.leader_behind_since =
+            (is_behind && self.replication.is_joined()).then(|| self.leader_behind_since.unwrap_or_else(Instant::now));
+        match self.leader_behind_since {
+            Some(since) if since.elapsed() > BEHIND_MAX => {
+                Err("the cluster has gone back to an older state".to_owned())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Makes the current knowledge visible to requests. They wait while their leader has no link to this proxy.
+    fn publish(&self) {
+        let (replication, mut usable) = (&self.replication, self.hints.clone());
+        let (topology, linked) = (replication.topology(), replication.reachable());
+        for group in all_groups(&topology) {
+            if let Some(leader) = usable.leader(group).filter(|leader| !linked.contains(&leader.node)) {
+                usable.learn_election(group, Ballot { term: leader.term, replica: ReplicaId(u64::MAX) });
+            }
+        }
+        let (before, now) = (replication.leaderless.load(), Instant::now());
+        let leaderless = all_groups(&topology).filter(|group| !usable.is_current(*group));
+        let leaderless = leaderless.map(|group| (group, before.get(&group).copied().unwrap_or(now)));
+        replication.leaderless.store(Arc::new(leaderless.collect()));
+        replication.hints.store(Arc::new(self.hints.clone()));
+        replication.routes.store(Arc::new(RouteTable::new(&topology, &usable, replication.node, &BTreeSet::new())));
+        replication.update_relays();
+        replication.changes.send_modify(|count| *count += 1);
+    }
+}
+
+impl Replication {
+    /// Gives a starting proxy a moment to hear from every server, so that its first subscriptions reach them all.
+    pub(crate) async fn wait_for_servers(&self) {
+        let count = || self.connected.lock().values().filter(|peers| peers.contains(&self.node)).count();
+        wait_until(LINKS_WAIT_MAX, || count() >= self.topology().nodes().len()).await;
+    }
+}
+
+/// Copies the topology whenever a server has a later one. The servers that have it take turns.
+async fn copy_topologies(replication: &Replication, mut epochs: watch::Receiver<BTreeMap<NodeId, Epoch>>) {
+    for turn in 0.. {
+        let known = replication.newest_topology().epoch();
+        let ahead: Vec<NodeId> =
+            epochs.borrow_and_update().iter().filter(|(_, epoch)| **epoch > known).map(|(node, _)| *node).collect();
+        if let Some(server) = ahead.get(turn % ahead.len().max(1)) {
+            replication.meta.publish(replication.copy_topology(*server).await.as_ref());
+            tokio::time::sleep(COPY_PAUSE).await;
+        } else if epochs.changed().await.is_err() {
+            return;
+        }
+    }
+}
