@@ -318,7 +318,7 @@ pub fn replace_node(mut members: Members, old: &str, new: &str) -> Result<String
     watch_leaving(members, &status, old)
 }
 
-/// As `Replication::member_named` finds it: an address may be spelt in more than one way.
+/// As `Members::member_named` finds it: an address may be spelt in more than one way.
 fn named<'a>(status: &'a ClusterStatus, name: &str) -> Option<&'a NodeStatus> {
     let address = Address::parse(name).map(|address| address.to_string());
     status.nodes.iter().find(|node| address.as_ref() == Some(&node.address) || node.id.starts_with(name))

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::bootstrap::calls::{Answer, Caller, NOT_KVORUM};
 use crate::bootstrap::early_answers::EarlyAnswers;
 use crate::bootstrap::early_port::{EarlyPort, OpenPort};
+use crate::bootstrap::join_failure::JoinFailure;
 use crate::bootstrap::join_requirements::{ASK_TERMS, check_terms};
 use crate::bootstrap::settings::FormationConfig;
 use crate::cluster::{
@@ -335,12 +336,6 @@ impl Newcomer {
 /// What a node that joins is given: the topology to start with, and the cluster key if there is one yet.
 pub(crate) type Welcome = (Topology, Option<ClusterKey>);
 
-pub(crate) enum JoinFailure {
-    /// The refusal is final: the operator has to change something.
-    Refused(String),
-    Later(String),
-}
-
 fn join_op(node: &FormingNode, config: &FormationConfig) -> MetaOp {
     let settings = WantedSettings { groups: config.groups, ..node.intent.settings };
     MetaOp::Join { node: node.node, info: node.info.clone(), settings }
@@ -375,10 +370,7 @@ pub(crate) async fn join(
         Ok(Ok(topology)) if key.is_some() || !topology.requires_key() => Ok((topology, key)),
         Ok(Ok(_)) => Err(JoinFailure::Later("the answer lacks the cluster key".to_owned())),
         Ok(Err(error)) => Err(JoinFailure::Later(error.to_string())),
-        Err(text) => match text.strip_prefix("ERR refused: ") {
-            Some(reason) => Err(JoinFailure::Refused(reason.to_owned())),
-            None => Err(JoinFailure::Later(text)),
-        },
+        Err(reply) => Err(JoinFailure::of_reply(&reply)),
     }
 }
 

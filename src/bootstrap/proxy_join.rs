@@ -1,4 +1,4 @@
-//! How a proxy asks to be listed, at the client ports of servers. `replication/proxies/roster.rs` answers.
+//! How a proxy asks to be listed, at the client ports of servers. `replication/members/roster.rs` answers.
 
 use std::time::Duration;
 
@@ -79,21 +79,17 @@ pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelco
 }
 
 async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Result<ProxyWelcome, JoinFailure> {
-    let terms = caller.call(address, &ASK_TERMS).await.map_err(later)?.body.map_err(failure_of)?;
-    let terms = Terms::decode(&terms).map_err(later)?;
+    let terms = caller.call(address, &ASK_TERMS).await.map_err(JoinFailure::later)?.body.map_err(failure_of)?;
+    let terms = Terms::decode(&terms).map_err(JoinFailure::later)?;
     // § The request is new in this level, and must not be sent to an older cluster.
     if terms.level < PROXY_LEVEL {
         return Err(too_old());
     }
     check_level(terms.level).map_err(JoinFailure::Refused)?;
-    let Answer { body, key } = request.send(caller, address).await.map_err(later)?;
-    let topology = Topology::decode(&body.map_err(failure_of)?).map_err(later)?;
-    let key = key.ok_or_else(|| later("the answer lacks the cluster key"))?;
+    let Answer { body, key } = request.send(caller, address).await.map_err(JoinFailure::later)?;
+    let topology = Topology::decode(&body.map_err(failure_of)?).map_err(JoinFailure::later)?;
+    let key = key.ok_or_else(|| JoinFailure::later("the answer lacks the cluster key"))?;
     Ok(ProxyWelcome { node: request.node, topology, key, election_timeout_ms: terms.election_timeouts.last().copied() })
-}
-
-fn later(reason: impl ToString) -> JoinFailure {
-    JoinFailure::Later(reason.to_string())
 }
 
 fn too_old() -> JoinFailure {
@@ -104,8 +100,8 @@ fn too_old() -> JoinFailure {
 
 /// What a server's error reply means.
 fn failure_of(text: String) -> JoinFailure {
-    if let Some(reason) = text.strip_prefix("ERR refused: ") {
-        JoinFailure::Refused(reason.to_owned())
+    if let refusal @ JoinFailure::Refused(_) = JoinFailure::of_reply(&text) {
+        refusal
     } else if text.starts_with("ERR unknown subcommand") {
         too_old()
     } else if is_about_password(&text) {

@@ -182,7 +182,7 @@ impl Topology {
             return Err(MetaError::Leaves(new));
         }
         // The topology does not say which nodes are up. The node that the operator asked has checked that; see
-        // `Replication::drain`.
+        // `Members::drain`.
         match self.check_places_without(node, |other| !self.is_given_up(other)) {
             // In-memory groups may need the write-off before they can be reset, so it is accepted however few nodes are
             // left.

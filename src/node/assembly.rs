@@ -24,9 +24,7 @@ use crate::raft::{
     Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
-use crate::replication::{
-    Coordinator, PeerInbox, Replication, Start, announce_address, answer_questions, report_memory, watch_headroom,
-};
+use crate::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
 use crate::slot::Slot;
 use crate::tls::Tls;
 
@@ -102,10 +100,11 @@ pub(super) async fn warn_of_loopback(config: Config, replication: Arc<Replicatio
         return;
     }
     let has_peers = |topology: &Option<Arc<Topology>>| topology.as_ref().is_some_and(|known| known.nodes().len() > 1);
-    if replication.newest_topologies().wait_for(has_peers).await.is_err() {
+    if replication.replicas.newest_topologies().wait_for(has_peers).await.is_err() {
         return;
     }
-    let host = formation_config(&config, replication.newest_topology().node(replication.node())).info.host;
+    let host =
+        formation_config(&config, replication.replicas.newest_topology().node(replication.replicas.node())).info.host;
     if host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
         tracing::warn!(
             "this node accepts connections from other machines but announces {host}, so their clients cannot follow \
@@ -206,13 +205,13 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
 
 fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(replication.clone().keep_peer_ips(config.data_dir.clone()));
-    tasks.spawn(replication.clone().replace_lost_replicas());
+    tasks.spawn(replication.peers.clone().keep_peer_ips(config.data_dir.clone()));
+    tasks.spawn(replication.members.clone().replace_lost_replicas());
     if !config.is_socket_only() {
-        tasks.spawn(announce_address(replication.clone()));
+        tasks.spawn(replication.members.clone().announce_address());
     }
-    tasks.spawn(report_memory(replication.clone()));
-    tasks.spawn(watch_headroom(replication.clone()));
+    tasks.spawn(replication.reports.clone().report_memory());
+    tasks.spawn(replication.reports.clone().watch_headroom());
     tasks
 }
 
@@ -220,15 +219,15 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
 /// then by `formed`.
 fn membership_test(known: Arc<OnceLock<Weak<Replication>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
     move |node| match known.get().and_then(Weak::upgrade) {
-        Some(replication) if node.is_proxy() => replication.newest_topology().proxies().contains_key(&node),
-        Some(replication) => replication.newest_topology().node(node).is_some(),
+        Some(replication) if node.is_proxy() => replication.replicas.newest_topology().proxies().contains_key(&node),
+        Some(replication) => replication.replicas.newest_topology().node(node).is_some(),
         None => formed.node(node).is_some(),
     }
 }
 
 /// The slots that a group is founded with. It has none unless it is one of the first groups, or replaces a lost one.
 fn slots_of(known: &OnceLock<Weak<Replication>>, group: GroupId) -> Option<Vec<Slot>> {
-    let topology = known.get().and_then(Weak::upgrade)?.topology();
+    let topology = known.get().and_then(Weak::upgrade)?.replicas.topology();
     Some(topology.slots_of(group).collect())
 }
 

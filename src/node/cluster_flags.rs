@@ -18,7 +18,7 @@ use crate::config::{ConfigTable, LoadedConfig};
 use crate::files::FlagRecord;
 use crate::raft::{self, NodeFile};
 use crate::random;
-use crate::replication::{Replication, follow_config};
+use crate::replication::Replication;
 
 pub struct ClusterFlags {
     directory: PathBuf,
@@ -54,10 +54,10 @@ impl ClusterFlags {
     /// Puts the settings into force on this node, and starts the tasks that share and follow them.
     pub async fn start(self, replication: &Arc<Replication>, background: &mut JoinSet<()>) {
         let Self { directory, record, change } = self;
-        let flags = change.map(|(source, values)| replication.config_change(source, values));
+        let flags = change.map(|(source, values)| replication.settings.config_change(source, values));
         let sets_nothing = flags.is_none();
-        replication.start_config(flags);
-        background.spawn(follow_config(replication.clone()));
+        replication.settings.start_config(flags);
+        background.spawn(replication.settings.clone().follow_config());
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.
@@ -70,6 +70,6 @@ impl ClusterFlags {
         }
         // § The record is written last, so that a node that crashes before its flags are logged tries again.
         let replication = replication.clone();
-        background.spawn(async move { replication.commit_flags(recording).await });
+        background.spawn(async move { replication.settings.commit_flags(recording).await });
     }
 }

@@ -90,7 +90,7 @@ impl FirstLoad {
         tracing::info!(file = %path.display(), "loading Redis's dump");
         health.send_replace(Health { ready: false, reason: "loading Redis's dump".to_owned() });
         let report = tokio::select! {
-            report = shared.replication.without_memory_limit(load(path.clone(), shared)) => report,
+            report = shared.replication.replicas.without_memory_limit(load(path.clone(), shared)) => report,
             reason = signal => {
                 tracing::info!(reason, "stopping before the dump was loaded");
                 return Ok(None);
@@ -112,9 +112,9 @@ impl FirstLoad {
 
 async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
     let (config, connect, mut watching) = (shared.config.clone(), private_server(shared), JoinSet::new());
-    if shared.replication.topology().storage() == Storage::Disk {
+    if shared.replication.replicas.topology().storage() == Storage::Disk {
         // Ends the load with an error before the disk is full.
-        let space = shared.replication.space().clone();
+        let space = shared.replication.replicas.space().clone();
         watching.spawn(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
     }
     raft::blocking(move || {
@@ -177,7 +177,7 @@ fn remove_marker(directory: &Path) -> io::Result<()> {
 }
 
 fn warn_of_losses(shared: &Shared) {
-    let memory = shared.replication.memory();
+    let memory = shared.replication.replicas.memory();
     if (1..memory.used_bytes).contains(&memory.max_bytes) {
         tracing::warn!(
             used_bytes = memory.used_bytes,
@@ -185,7 +185,7 @@ fn warn_of_losses(shared: &Shared) {
             "the loaded keys exceed maxmemory, so keys are now evicted or writes refused, as maxmemory-policy says"
         );
     }
-    if shared.replication.topology().storage() == Storage::Memory {
+    if shared.replication.replicas.topology().storage() == Storage::Memory {
         tracing::warn!(
             "storage is memory, so a restart loses the loaded keys; unlike Redis, it does not load them again"
         );

@@ -14,13 +14,13 @@ pub async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
     let words = OwnedArgs::from_words(&words.split(' ').collect::<Vec<_>>());
     let source = parse_replica_of(&words.args(), shared).map_err(|error| format!("replicaof: {error}"))?;
     let change = FollowChange::StartOnce(source.ok_or("replicaof: give a host and a port")?);
-    while let Err(error) = shared.replication.change_following(&change).await {
+    while let Err(error) = shared.replication.settings.change_following(&change).await {
         if error != FollowError::Unknown {
             return Err(format!("replicaof: {error}").into());
         }
     }
     shared.is_loading.store(false, Ordering::Release);
-    if shared.replication.follow_status().await.is_none() {
+    if shared.replication.settings.follow_status().await.is_none() {
         tracing::warn!("replicaof is ignored, because this cluster has been cut over; remove the line");
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! !CLUSTER MEET on a node that is alone and empty: the node gives up its cluster of one and restarts as a member of
+//! CLUSTER MEET on a node that is alone and empty: the node gives up its cluster of one and restarts as a member of
 //! another cluster.
 //!
 //! § The node stops first, so that no client writes to the data that it gives up, and then checks again that it is
@@ -20,7 +20,7 @@ use crate::bootstrap::{FormationConfig, power_loss};
 use crate::cluster::NodeId;
 use crate::config::Config;
 use crate::raft::NodeRecord;
-use crate::replication::join_other;
+use crate::replication::{Failure, join_other};
 use crate::server::{self, Meeting, Shared};
 
 /// In the environment of a node that has started itself again: the reply that is owed to its standard input.
@@ -47,14 +47,14 @@ pub async fn meet(
     config: &Config,
     formation: &FormationConfig,
     meeting: Meeting,
-    alone: Result<NodeId, String>,
+    alone: Result<NodeId, Failure>,
 ) -> Option<Owed> {
     let Meeting { address, asker } = meeting;
     let mut formation = formation.clone();
     formation.info.host = host_towards(config, &address.host, address.port).unwrap_or(formation.info.host);
     let joined = match alone {
         Ok(node) => join_other(&formation, node, config.replicas, &address).await,
-        Err(reason) => Err(reason),
+        Err(reason) => Err(reason.into()),
     };
     let aside = joined.and_then(|record| begin_anew(config, &record).map_err(|error| error.to_string()));
     match &aside {
@@ -98,7 +98,7 @@ pub fn start_again(owed: Option<Owed>) -> String {
 pub async fn answer(shared: Arc<Shared>) {
     let Some(Owed { mut asker, reply }) = take_owed() else { return };
     let began = tokio::time::Instant::now();
-    while !shared.replication.is_formed() && began.elapsed() < FORMED_WAIT_MAX {
+    while !shared.replication.routes.is_formed() && began.elapsed() < FORMED_WAIT_MAX {
         tokio::time::sleep(FORMED_POLL).await;
     }
     if asker.write_all(format!("{reply}\r\n").as_bytes()).is_ok() {

@@ -17,7 +17,7 @@ use crate::daemon::{LogControl, Service, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::{RealDisk, Transport, TransportConfig};
-use crate::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions, follow_config};
+use crate::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
 use crate::server::{Shared, answer_peers, relay_messages};
 use crate::web::{Health, responder, serve_pages, tell_waits};
 use crate::workers::Workers;
@@ -55,20 +55,20 @@ pub(super) async fn serve(
     let mut routing = JoinSet::new();
     routing.spawn(router.run(formation.intent.addresses));
 
-    replication.start_config(None);
+    replication.settings.start_config(None);
     let shared = Arc::new(Shared::new(replication.clone(), config, loaded.file, parameters));
     // § Before the first client, or the proxy would admit anybody.
     shared.update_users();
     background.spawn(users::follow(shared.clone()));
-    background.spawn(follow_config(replication.clone()));
+    background.spawn(replication.settings.clone().follow_config());
     background.spawn(relay_messages(shared.clone()));
     background.spawn(answer_peers(shared.clone()));
     background.spawn(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
-    replication.wait_for_servers().await;
+    replication.proxy.wait_for_servers().await;
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_reporting(&mut background, &shared, health, rendered, logs);
-    tracing::info!(port = shared.config.port, node = %replication.node(), "serving clients as a proxy");
+    tracing::info!(port = shared.config.port, node = %replication.replicas.node(), "serving clients as a proxy");
     service.report_started();
 
     let (end, reason) = await_end(&shared, &mut signal, &mut routing).await;
@@ -78,7 +78,7 @@ pub(super) async fn serve(
         serving.stop().await;
         // First, or the proxy would join again as soon as it has left.
         routing.shutdown().await;
-        replication.leave_as_proxy().await;
+        replication.proxy.leave_as_proxy().await;
         background.shutdown().await;
         transport.shutdown().await;
     };
@@ -98,7 +98,7 @@ async fn await_end(
     tokio::select! {
         reason = signal => (Ok(End::Stop), reason),
         _ = shutdown_command.wait_for(|requested| *requested) => (Ok(End::Stop), "SHUTDOWN"),
-        () = shared.replication.password_withdrawn(|| shared.users.is_default_open()) => {
+        () = shared.replication.proxy.password_withdrawn(|| shared.users.is_default_open()) => {
             (Err("the servers' password has changed: start the proxy with their --requirepass".into()), "a new password")
         }
         Some(Ok(reason)) = routing.join_next() => {

@@ -71,7 +71,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         // A pass empties most pages only towards its end, and loses time while it waits for the workers.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
         // Writes may be waiting for the memory that an earlier write has freed.
-        let is_awaited = pass.is_none() && shared.replication.is_memory_tight();
+        let is_awaited = pass.is_none() && shared.replication.replicas.is_memory_tight();
         if is_requested || is_pressed || is_awaited || (is_slow_tick && policy.has_settled(reading)) {
             release_free_memory(&workers).await;
         }
@@ -96,7 +96,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
 
 fn read(shared: &Shared) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
-    for group in shared.replication.groups() {
+    for group in shared.replication.replicas.groups() {
         let counters = group.keyspace().counters();
         reading.data_bytes += counters.bytes;
         reading.keys += counters.keys;

@@ -1,4 +1,4 @@
-//! How a node gives up its replicas when it has lost acknowledged entries; see `replication/rollback.rs`.
+//! How a node gives up its replicas when it has lost acknowledged entries; see `replication/members/rollback.rs`.
 //!
 //! It marks its data directory and starts again. That start finds the mark and joins the cluster as a new member.
 
@@ -31,9 +31,9 @@ pub async fn check_at_start(
     log: &NodeLog,
 ) -> Result<(), NodeError> {
     // A suspect keeps its id only by the operator's word.
-    if suspect == Some(replication.node()) {
-        replication.accept_rollback();
-    } else if replication.lacks_acknowledged(log).await {
+    if suspect == Some(replication.replicas.node()) {
+        replication.members.accept_rollback();
+    } else if replication.members.lacks_acknowledged(log).await {
         transport.shutdown().await;
         log.close();
         return Err(mark(config, replication));
@@ -43,14 +43,14 @@ pub async fn check_at_start(
 
 /// Resolves when a leader has reported a loss and the node has to stop. Cancel-safe.
 pub async fn reported(config: &Config, replication: &Replication) -> NodeError {
-    replication.rolled_back().await;
+    replication.members.rolled_back().await;
     mark(config, replication)
 }
 
 /// [`RolledBack`], or the reason why the directory could not be marked.
 fn mark(config: &Config, replication: &Replication) -> NodeError {
     tracing::error!(directory = %config.data_dir.display(), "{RolledBack}; it starts again and joins as a new member");
-    match power_loss::mark_rolled_back(&config.data_dir, replication.node()) {
+    match power_loss::mark_rolled_back(&config.data_dir, replication.replicas.node()) {
         Ok(()) => RolledBack.into(),
         Err(error) => error.into(),
     }

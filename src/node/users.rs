@@ -47,8 +47,8 @@ impl StartingUsers {
     /// § Call this before clients are accepted. Logging the file needs a quorum, so until then the file is in force on
     /// this node alone; otherwise the node would be open in the meantime.
     pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) -> Result<(), NodeError> {
-        let (stored, password) = (shared.replication.users().await, &shared.config.requirepass);
-        let earlier = stored.file_of(shared.replication.node());
+        let (stored, password) = (shared.replication.settings.users().await, &shared.config.requirepass);
+        let earlier = stored.file_of(shared.replication.replicas.node());
         let record = self.file.as_ref().map(UserFile::record).or_else(|| earlier.map(|_| UserFile::default().record()));
         let record = record.filter(|record| earlier != Some(record));
         let history = PasswordHistory::read(&shared.config.data_dir)?;
@@ -84,7 +84,7 @@ impl Change {
         }
         let (config, no_users) = (&self.shared.config, UserFile::default());
         let file = self.given.file.as_ref().unwrap_or(&no_users);
-        let given = GivenUsers { file, config, node: self.shared.replication.node() };
+        let given = GivenUsers { file, config, node: self.shared.replication.replicas.node() };
         let mut edits = given.edits(stored)?;
         if let Some(history) = &self.history
             && !history.is_configured(&config.requirepass)
@@ -100,9 +100,11 @@ impl Change {
     /// Logs the change, for as long as that takes.
     async fn commit(self) {
         loop {
-            let level = self.shared.replication.newest_topology().level();
+            let level = self.shared.replication.replicas.newest_topology().level();
             let plan = |stored: &StoredUsers| check_level(self.edits(stored)?, level).map_err(NodeError::from);
-            let Err(error) = self.shared.replication.change_users(self.record.clone(), plan).await else { break };
+            let Err(error) = self.shared.replication.settings.change_users(self.record.clone(), plan).await else {
+                break;
+            };
             let awaits_level = matches!(error.downcast_ref(), Some(RuleError::Level(_)));
             if matches!(error.downcast_ref(), Some(UserFailure::TooLarge) | None) && !awaits_level {
                 return tracing::error!(%error, "this node's users hold on this node only; correct them and restart it");
@@ -133,7 +135,7 @@ impl Change {
 
 /// Runs until aborted.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    let mut topologies = shared.replication.newest_topologies();
+    let mut topologies = shared.replication.replicas.newest_topologies();
     shared.update_users();
     while topologies.changed().await.is_ok() {
         shared.update_users();

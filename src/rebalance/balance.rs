@@ -273,11 +273,11 @@ impl Balance {
 
     /// Samples the slots' loads and returns their weights. `None` if some slot's load was not reported.
     pub async fn look(&mut self, replication: &Replication) -> Option<SlotWeights> {
-        let loads = replication.slot_loads().await?;
+        let loads = replication.reports.slot_loads().await?;
         let passed = self.looked.map(|looked| looked.elapsed().as_secs_f64());
         self.looked = Some(Instant::now());
         self.take_in(&loads, passed);
-        replication.slot_requests().note_rates(&self.rates);
+        replication.routes.slot_requests().note_rates(&self.rates);
         Some(SlotWeights::new(&self.bytes, &self.rates))
     }
 
@@ -358,7 +358,7 @@ fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool 
 /// The flag is false if some slots could not be weighed. A slot that no group reports counts as empty, and all slots
 /// weigh the same if some leader does not answer.
 pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) {
-    let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.slot_rates());
+    let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.reports.slot_rates());
     let Some(loads) = loads else { return (SlotWeights::equal(), false) };
     let bytes: Vec<u64> = Slot::all().map(|slot| loads.get(&slot).map_or(0, |load| load.bytes)).collect();
     (SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])), loads.len() == SLOT_COUNT)
@@ -369,7 +369,7 @@ pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) 
 async fn loads_while_moving(replication: &Replication) -> Option<BTreeMap<Slot, SlotLoad>> {
     let mut loads = BTreeMap::new();
     for _ in 0..SHOWN_LOOKS_MAX {
-        loads.extend(replication.owned_slot_loads().await?);
+        loads.extend(replication.reports.owned_slot_loads().await?);
         if loads.len() == SLOT_COUNT {
             break;
         }

@@ -100,27 +100,28 @@ pub async fn drive(replication: Arc<Replication>) {
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         end_elections(&replication, &mut contested).await;
-        if replication.leads_meta() {
+        if replication.meta.leads() {
             busy = !step_meta(&replication, &mut meta).await;
         } else {
             (busy, meta) = (false, LedMeta::default());
         }
-        let groups = replication.led_groups();
+        let groups = replication.replicas.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
         for group in groups {
             let begun = || Led { since: Instant::now(), awaited: None, due: None, wish: Wish::default() };
             let known = led.entry(group.id()).or_insert_with(begun);
             let done = step_group(&replication, &group, known).await;
             busy |= !done;
-            let topology = replication.topology();
+            let topology = replication.replicas.topology();
             let stays = |heir: &Heir| topology.draining(heir.node).is_none();
-            if replication.space().is_short() {
+            if replication.replicas.space().is_short() {
                 hand_over(&replication, &group, stays).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY {
-                let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
+                let turn = turn_of(&topology, replication.replicas.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     // Spreads leaders: the topology prefers one node for each group.
-                    let is_due = |heir: &Heir| heir.preferred && stays(heir) && !replication.awaits_proxies(heir.node);
+                    let is_due =
+                        |heir: &Heir| heir.preferred && stays(heir) && !replication.peers.awaits_proxies(heir.node);
                     hand_over(&replication, &group, is_due).await;
                     returned = if group.leads() { returned } else { turn };
                 }
@@ -135,15 +136,15 @@ pub async fn drive(replication: Arc<Replication>) {
 /// § A candidate may announce its election and then fail before any voter hears of it. The old leader carries on, but
 /// other nodes send it no clients until they hear of a leader with a later term. A hand-over produces such a leader.
 async fn end_elections(replication: &Replication, contested: &mut BTreeMap<GroupId, Instant>) {
-    let (hints, groups) = (replication.hints(), replication.led_groups());
-    let led = groups.iter().map(|group| group.id()).chain(replication.leads_meta().then_some(GroupId::META));
+    let (hints, groups) = (replication.routes.hints(), replication.replicas.led_groups());
+    let led = groups.iter().map(|group| group.id()).chain(replication.meta.leads().then_some(GroupId::META));
     let since = |group| (group, contested.get(&group).copied().unwrap_or_else(Instant::now));
     *contested = led.filter(|group| !hints.is_current(*group)).map(since).collect();
     let Some((id, _)) = contested.extract_if(.., |_, since| since.elapsed() > ELECTION_WAIT_MAX).next() else { return };
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
         Some(group) => hand_over(replication, group, |_| true).await,
-        None => replication.hand_over_meta(|heir| heir.answers).await,
+        None => replication.moves.hand_over_meta(|heir| heir.answers).await,
     }
 }
 
@@ -159,28 +160,28 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 
 /// Takes one step towards the meta group's desired membership. Returns true if the group has that membership already.
 async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
-    let (topology, status) = (replication.topology(), replication.meta_membership());
-    let reachable = led.unheard.answering(&status, &replication.reachable(), Instant::now());
+    let (topology, status) = (replication.replicas.topology(), replication.meta.membership());
+    let reachable = led.unheard.answering(&status, &replication.peers.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
-    let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
+    let Some(own) = topology.meta_replica_on(replication.replicas.node()) else { return true };
     // § The scheduler uses the newest topology when it forgets a node without a vote, so an older topology must not
     // give that node a vote.
-    if desired.voters != desired_of_meta(&replication.newest_topology(), &status, &reachable).voters {
+    if desired.voters != desired_of_meta(&replication.replicas.newest_topology(), &status, &reachable).voters {
         return false;
     }
-    let step = step_for(own, None, &desired, &status, &reachable, &replication.cuts());
+    let step = step_for(own, None, &desired, &status, &reachable, &replication.peers.cuts());
     match led.wish.check(step, &status, &reachable) {
         Some(step) => take(replication, GroupId::META, step).await,
         None => {
             let stays = |heir: &Heir| desired.voters.contains_key(&heir.replica) && reachable.contains(&heir.node);
-            replication.hand_over_meta(|heir| heir.answers && stays(heir)).await;
+            replication.moves.hand_over_meta(|heir| heir.answers && stays(heir)).await;
             false
         }
     }
 }
 
 /// The next membership step for the leader `own`, or `None` if it must hand over its leadership first. For `cuts`, see
-/// `Replication::cuts`.
+/// `Peers::cuts`.
 ///
 /// § A leader never removes itself, because with openraft it would be replaced only once the others notice its silence.
 /// It first hands over to a voter that stays, and remains a voter until there is one. That voter must be reachable.
@@ -217,16 +218,18 @@ fn step_for(
 
 /// Takes one step towards a data group's desired membership. Returns true if the group has that membership already.
 async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led) -> bool {
-    let topology = replication.topology();
+    let topology = replication.replicas.topology();
     let Some(info) = topology.group(group.id()) else { return false };
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
-    let (status, reachable) = (replication.membership(group), replication.reachable());
-    let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.cuts());
+    let (status, reachable) = (group.membership(), replication.peers.reachable());
+    let step =
+        step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.peers.cuts());
     let step = led.wish.check(step, &status, &reachable);
     // A draining node hands over only once the scheduler has preferred another replica, and that replica is a voter or
     // is unreachable. Every hand-over makes all clients reload the slot map.
     let has_heir = status.voters.contains(&info.preferred) || !reachable.contains(&info.replicas[&info.preferred]);
-    let leaves = topology.draining(replication.node()).is_some() && info.preferred != group.replica() && has_heir;
+    let leaves =
+        topology.draining(replication.replicas.node()).is_some() && info.preferred != group.replica() && has_heir;
     if step.is_none() || leaves {
         let any_will_do = led.due.get_or_insert_with(Instant::now).elapsed() > HEIR_WAIT_MAX;
         // While this leader's replica stays in the group, it does not hand over to another draining node, which would
@@ -241,7 +244,7 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
     let Some(step) = step.filter(|_| group.leads()) else { return false };
     if !matches!(step, Step::AddLearner(..)) {
         led.awaited = None;
-    } else if !replication.prepare_for_replica(group, &mut led.awaited).await {
+    } else if !replication.moves.prepare_for_replica(group, &mut led.awaited).await {
         return false;
     }
     take(replication, group.id(), step).await
@@ -271,9 +274,9 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
 async fn change(replication: &Replication, group: GroupId, step: &Step) -> Result<(), ChangeError> {
     match step {
         Step::Done | Step::Wait => Ok(()),
-        Step::AddLearner(replica, node) => replication.add_learner(group, *replica, *node).await,
-        Step::ChangeVoters(voters) => replication.change_voters(group, voters).await,
-        Step::RemoveLearners(gone) => replication.remove_learners(group, gone).await,
+        Step::AddLearner(replica, node) => replication.meta.add_learner(group, *replica, *node).await,
+        Step::ChangeVoters(voters) => replication.meta.change_voters(group, voters).await,
+        Step::RemoveLearners(gone) => replication.meta.remove_learners(group, gone).await,
     }
 }
 
@@ -281,7 +284,7 @@ async fn change(replication: &Replication, group: GroupId, step: &Step) -> Resul
 /// only stall writes. If the hand-over is refused or times out, the next round tries again.
 async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
     let suits = |heir: &Heir| heir.able && heir.answers && heir.lag <= CLOSE_ENTRIES && wanted(heir);
-    replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
+    replication.moves.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
 }
 
 #[cfg(test)]

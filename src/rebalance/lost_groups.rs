@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
 use crate::config::Storage;
 use crate::rebalance::quorum_loss::Survey;
-use crate::replication::Replication;
+use crate::replication::{Failure, Replication};
 
 /// What `CLUSTER KVORUM LOST-GROUPS` answers, as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -25,11 +25,11 @@ pub(crate) struct LostGroups {
 }
 
 /// Fails if this cluster cannot reset groups now.
-pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, String> {
+pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, Failure> {
     check_resettable(replication).await?;
-    let topology = replication.newest_topology();
-    let (led, reports) = tokio::join!(replication.led_everywhere(), replication.survey_replicas());
-    let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !replication.has_any_link(*node);
+    let topology = replication.replicas.newest_topology();
+    let (led, reports) = tokio::join!(replication.reports.led_everywhere(), replication.members.survey_replicas());
+    let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !replication.peers.has_any_link(*node);
     let dead = topology.nodes().keys().copied().filter(is_dead).collect();
     let is_lost =
         |group: &GroupId| Survey::new(&topology, &topology.groups()[group], &reports).without(&dead).has_lost_quorum();
@@ -38,28 +38,37 @@ pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGr
 }
 
 /// Returns once the groups are fenced. Changes nothing unless all of them are lost.
-pub(crate) async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), String> {
+pub(crate) async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
     let LostGroups { lost, dead, .. } = find_lost_groups(replication).await?;
     if let Some(group) = groups.difference(&lost).next() {
-        return Err(format!("group {group} is not among those that have lost their quorum; nothing was changed"));
+        return Err(Failure::Refused(format!(
+            "group {group} is not among those that have lost their quorum; nothing was changed"
+        )));
     }
-    let unknown = |reason| format!("the meta group did not confirm the reset, so it may or may not happen ({reason})");
-    replication.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
+    let unknown = |reason| {
+        Failure::Unknown(format!("the meta group did not confirm the reset, so it may or may not happen ({reason})"))
+    };
+    replication.meta.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
 }
 
-async fn check_resettable(replication: &Replication) -> Result<(), String> {
+async fn check_resettable(replication: &Replication) -> Result<(), Failure> {
     const NEW_CLUSTER: &str = "If the missing nodes cannot return, save the keys with `kvorum backup FILE --data-dir DIR` \
                                and import them into a new cluster";
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     if topology.storage() == Storage::Memory {
-        return Err("groups in memory are reset automatically, once their dead nodes are restarted or removed with \
+        return Err(Failure::Refused(
+            "groups in memory are reset automatically, once their dead nodes are restarted or removed with \
                     `kvorum cluster remove-node --force`"
-            .to_owned());
+                .to_owned(),
+        ));
     }
     if topology.level() < DISK_RESET_LEVEL {
-        return Err(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL }));
+        return Err(Failure::Refused(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL })));
     }
-    let no_quorum =
-        |_| format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}");
-    replication.check_meta_quorum().await.map_err(no_quorum)
+    let no_quorum = |_| {
+        Failure::Later(format!(
+            "this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"
+        ))
+    };
+    replication.settings.check_meta_quorum().await.map_err(no_quorum)
 }

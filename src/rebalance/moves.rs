@@ -20,7 +20,7 @@ use crate::planted::{self, Bug};
 use crate::raft::{Attempt, Group, Held, MoveOp, NoLeader, Outcome, halts};
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
-use crate::replication::{CallMoveError, Replication, STEP_WAIT_MAX};
+use crate::replication::{CallMoveError, Failure, Replication, STEP_WAIT_MAX};
 use crate::slot::Slot;
 
 /// How long a driver waits for a change before it looks again.
@@ -47,7 +47,7 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
     let frozen_max = park_time_max / 3;
     let attempts = Arc::new(AtomicU64::new(1));
     let freezing = Arc::new(Semaphore::new(FROZEN_AT_ONCE));
-    let mut topologies = replication.newest_topologies();
+    let mut topologies = replication.replicas.newest_topologies();
     loop {
         tokio::select! {
             biased;
@@ -61,9 +61,9 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
             _ = topologies.changed() => (),
             () = tokio::time::sleep(until_tick(LOOK_INTERVAL)) => (),
         }
-        let topology = replication.newest_topology();
+        let topology = replication.replicas.newest_topology();
         turns.forget(&topology);
-        for group in replication.led_groups() {
+        for group in replication.replicas.led_groups() {
             let id = group.id();
             while let Some((work, slot_move)) = next_work(&mut turns, &topology, &group) {
                 let (replication, attempts, freezing) = (replication.clone(), attempts.clone(), freezing.clone());
@@ -94,7 +94,7 @@ enum StepError {
     #[error(transparent)]
     Sending(#[from] SendingError),
     #[error("the meta group does not answer: {0}")]
-    Meta(String),
+    Meta(Failure),
     #[error("slot {slot} is {held:?} here, which does not fit move {id}")]
     Unexpected { slot: Slot, id: MoveId, held: Option<Held> },
 }
@@ -130,7 +130,7 @@ impl Driver {
         };
         // A cancelled move is not retried and its target is right to have dropped the data, so its errors are not
         // reported as trouble.
-        let topology = self.replication.newest_topology();
+        let topology = self.replication.replicas.newest_topology();
         let is_over = topology.destination_of(slot_move.slot) == topology.group_of(slot_move.slot);
         if is_over && slot_move.from == self.group.id() {
             self.group.note_move_trouble(None);
@@ -173,12 +173,12 @@ impl Driver {
     }
 
     async fn propose(&self, op: &MetaOp) -> Result<(), StepError> {
-        self.replication.propose_anywhere(op).await.map_err(StepError::Meta)
+        self.replication.meta.propose_anywhere(op).await.map_err(StepError::Meta)
     }
 
     /// Waits up to `SEEN_WAIT_MAX` for this node's topology to meet `condition`. Returns whether it does.
     async fn see(&self, condition: impl Fn(&Topology) -> bool) -> bool {
-        let mut topologies = self.replication.newest_topologies();
+        let mut topologies = self.replication.replicas.newest_topologies();
         let seen = topologies.wait_for(|topology| topology.as_ref().is_some_and(|topology| condition(topology)));
         matches!(tokio::time::timeout(SEEN_WAIT_MAX, seen).await, Ok(Ok(_)))
     }
@@ -236,13 +236,13 @@ impl Driver {
             let permit = self.freezing.acquire().await.expect("it is never closed");
             sending.until_little_is_left().await?;
             let asked = Instant::now();
-            match self.replication.propose_anywhere(&MetaOp::ConfirmMove { id }).await {
+            match self.replication.meta.propose_anywhere(&MetaOp::ConfirmMove { id }).await {
                 Ok(()) if asked.elapsed() <= self.frozen_max => return sending.check().map(|()| permit),
                 Ok(()) => {
                     self.group.note_move_trouble(Some(&"the meta group answers too slowly for a slot to be frozen"))
                 }
                 Err(error) => {
-                    tracing::info!(%id, error, "a slot is not frozen yet: the meta group does not confirm its move");
+                    tracing::info!(%id, %error, "a slot is not frozen yet: the meta group does not confirm its move");
                 }
             }
             drop(permit);
@@ -271,7 +271,7 @@ impl Driver {
         // § The meta group has committed the move, so the outcome is final. The target is told directly, and need not
         // wait for its node's topology to catch up.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
-        let told = self.replication.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
+        let told = self.replication.moves.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
         let (told, logged) = tokio::join!(told, self.group.log_move(slot, &settle, &[]));
         if let Err(error) = told {
             tracing::info!(%slot, %error, "the new group hears of the slot by the topology");

@@ -114,7 +114,7 @@ impl Unheard {
 
 /// § Whether the change would replace a reachable voter with a replica that the leader can reach but another voter
 /// cannot. The group could then not survive the loss of its leader. Replacing a voter that is unreachable anyway is
-/// allowed. For `cuts`, see `Replication::cuts`.
+/// allowed. For `cuts`, see `Peers::cuts`.
 pub fn weakens(
     desired: &Desired,
     status: &MembershipStatus,

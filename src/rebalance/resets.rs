@@ -39,36 +39,36 @@ pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: 
     // times this node's.
     let lease_wait = promise::wait_after_restart(election_timeout);
     let mut watch = Watch::default();
-    let mut topologies = replication.newest_topologies();
+    let mut topologies = replication.replicas.newest_topologies();
     let has_fence = |topology: &Topology| topology.groups().keys().any(|group| topology.is_fenced(*group));
     let needs_watch = |topology: &Topology| topology.storage() == Storage::Memory || has_fence(topology);
     while topologies.wait_for(|known| known.as_deref().is_some_and(needs_watch)).await.is_ok() {
-        if replication.leads_meta() && replication.is_founded() {
+        if replication.meta.leads() && replication.replicas.is_founded() {
             watch.look(&replication, lease_wait).await;
         } else {
             watch = Watch::default();
         }
-        let is_busy = has_fence(&replication.newest_topology());
+        let is_busy = has_fence(&replication.replicas.newest_topology());
         tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
     }
 }
 
 impl Watch {
     async fn look(&mut self, replication: &Replication, lease_wait: Duration) {
-        let surveyed = replication.newest_topology();
-        let reports = replication.survey_replicas().await;
+        let surveyed = replication.replicas.newest_topology();
+        let reports = replication.members.survey_replicas().await;
         let earlier_suspects = std::mem::take(&mut self.suspects);
         self.denied.retain(|group, _| surveyed.is_fenced(*group));
         for (&group, info) in surveyed.groups() {
             // § Skip a group that has changed during the survey, because the reports do not cover its new replicas.
-            let topology = replication.newest_topology();
+            let topology = replication.replicas.newest_topology();
             if topology.group(group) != Some(info) {
                 continue;
             }
             let survey = Survey::new(&topology, info, &reports);
             if topology.is_fenced(group) {
                 if self.may_reset(group, &survey, lease_wait) {
-                    let homes = new_homes(&topology, info, &replication.reachable());
+                    let homes = new_homes(&topology, info, &replication.peers.reachable());
                     propose(replication, &MetaOp::ResetGroup { group, homes }).await;
                 }
             } else if topology.storage() == Storage::Memory && survey.has_lost_quorum() {

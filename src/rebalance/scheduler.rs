@@ -32,7 +32,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     let mut watch = Watch::new(node_down_after);
     let (mut looked, mut copied) = (Instant::now(), Instant::now());
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
-    let mut batches = Batches::new(replication.newest_topology());
+    let mut batches = Batches::new(replication.replicas.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         // § Time during which this process was stalled does not count as absence, because it observed nothing then.
@@ -40,23 +40,24 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         looked = Instant::now();
         // § Absences are tracked before the cluster is fully formed, because a node may be lost before it has created a
         // group that formation still needs.
-        let watches = replication.leads_meta() && replication.is_founded();
-        let topology = replication.newest_topology();
+        let watches = replication.meta.leads() && replication.replicas.is_founded();
+        let topology = replication.replicas.newest_topology();
         batches.look(&topology);
-        for op in watch.look(&topology, &replication.reachable(), watches, passed) {
+        for op in watch.look(&topology, &replication.peers.reachable(), watches, passed) {
             propose(&replication, &op).await;
         }
-        let leads = replication.leads_meta() && replication.is_formed();
+        let leads = replication.meta.leads() && replication.routes.is_formed();
         if leads && !led {
             // This node has just become meta leader. State left over from an earlier leadership is stale.
-            (balance, leaders) = (Balance::taken_over(&batches, replication.slot_rates().await), Leaders::default());
+            (balance, leaders) =
+                (Balance::taken_over(&batches, replication.reports.slot_rates().await), Leaders::default());
         }
         if copied.elapsed() >= LOOK_INTERVAL {
-            replication.copy_slot_rates().await;
+            replication.reports.copy_slot_rates().await;
             copied = Instant::now();
         }
         led = leads;
-        if let Some(level) = replication.next_level().filter(|_| leads) {
+        if let Some(level) = replication.peers.next_level().filter(|_| leads) {
             propose(&replication, &MetaOp::RaiseLevel { level }).await;
         }
         busy = leads && step(&replication, &mut balance, &mut leaders).await;
@@ -65,10 +66,10 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
 
 /// Runs one round of scheduling. Returns true while work is in progress.
 async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders) -> bool {
-    let led = replication.led_everywhere().await;
-    let topology = replication.newest_topology();
+    let led = replication.reports.led_everywhere().await;
+    let topology = replication.replicas.newest_topology();
     let silent = silent_groups(&topology, &led);
-    if let Some(op) = leaders.look(&topology, &replication.hints(), &silent, Instant::now())
+    if let Some(op) = leaders.look(&topology, &replication.routes.hints(), &silent, Instant::now())
         && propose(replication, &op).await
     {
         leaders.note(&op);
@@ -83,7 +84,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
         propose(replication, &op).await;
     }
     // The proposals above have changed the epoch, so plan from the new topology.
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     let mut now = situation(replication, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
     balance.rests.note_placing(now.is_busy());
@@ -110,7 +111,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
 
 /// Starts the next batch of slot moves, if a batch is due.
 async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     if balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology) {
         return;
     }
@@ -142,9 +143,9 @@ pub fn situation<'a>(
     topology: &'a Topology,
     led: &BTreeMap<GroupId, LedGroup>,
 ) -> Situation<'a> {
-    let connected = replication.reachable();
+    let connected = replication.peers.reachable();
     let nodes = || topology.nodes().keys().copied();
-    let (own, space) = (replication.node(), replication.space());
+    let (own, space) = (replication.replicas.node(), replication.replicas.space());
     let is_full = |node: NodeId| if node == own { space.is_crammed() } else { space.is_crammed_at(node) };
     let is_tight = |node: NodeId| if node == own { space.takes_nothing() } else { space.takes_nothing_at(node) };
     let answered = topology.groups().iter().filter_map(|(group, info)| Some((group, info, led.get(group)?)));
@@ -189,12 +190,12 @@ fn departures(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> Vec<Met
 
 /// A `Forget` op for each draining node that has neither a data replica nor a vote in the meta group.
 fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
-    let meta = replication.meta_membership();
+    let meta = replication.meta.membership();
     let votes = |node: &NodeId| {
         let replica = topology.meta_replica_on(*node);
         meta.joint || replica.is_none_or(|replica| meta.voters.contains(&replica))
     };
-    let leaves = |node: &NodeId| topology.draining(*node).is_some() && *node != replication.node();
+    let leaves = |node: &NodeId| topology.draining(*node).is_some() && *node != replication.replicas.node();
     let empty = |node: &NodeId| {
         let holds = topology.replicas_on(*node).next().is_some() && !planted::is(Bug::ForgottenWithReplicas);
         !holds && !votes(node)
@@ -214,8 +215,8 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
         MetaOp::Forget { .. } => halts::before("forget", GroupId::META.0).await,
         _ => (),
     }
-    let before = replication.newest_topology().epoch();
-    match replication.propose(op).await {
+    let before = replication.replicas.newest_topology().epoch();
+    match replication.meta.propose(op).await {
         Ok(_) => {
             tell(replication, before);
             true
@@ -224,7 +225,7 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
         Err(error) => {
             // Without a quorum every proposal fails. The coordinator reports that once, so it is only debug output
             // here.
-            if replication.is_led(GroupId::META) && !matches!(error, ProposeError::NotLeader) {
+            if replication.routes.is_led(GroupId::META) && !matches!(error, ProposeError::NotLeader) {
                 tracing::info!(%error, ?op, "a step of the scheduler was not taken");
             } else {
                 tracing::debug!(%error, ?op, "a step of the scheduler was not taken");
@@ -236,7 +237,7 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
 
 /// Logs the events that the topology has recorded since epoch `before`.
 fn tell(replication: &Replication, before: crate::cluster::Epoch) {
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     for event in topology.events().iter().filter(|event| event.epoch > before) {
         tracing::info!(what = event.what, why = event.why, "the cluster changes");
     }

@@ -178,7 +178,7 @@ impl<'a> Sending<'a> {
         if self.group.leadership() != Some((self.attempt.term, self.attempt.replica)) {
             return Err(SendingError::Deposed);
         }
-        let topology = self.replication.newest_topology();
+        let topology = self.replication.replicas.newest_topology();
         if topology.slot_move(self.id).is_none_or(|kept| kept.state != MoveState::Started) {
             return Err(SendingError::Over(self.id));
         }
@@ -258,7 +258,7 @@ impl<'a> Sending<'a> {
         };
         let (began, mut pause, mut told) = (Instant::now(), CALL_PAUSE, false);
         loop {
-            match self.replication.call_move(self.to, self.slot, step, page, wait_max).await {
+            match self.replication.moves.call_move(self.to, self.slot, step, page, wait_max).await {
                 Ok(answer) => return Ok(answer),
                 Err(error @ CallMoveError::RefusedForGood { .. }) => return Err(error.into()),
                 // Nothing has been staged yet, so failing now wastes no work, and other slots can be sent meanwhile

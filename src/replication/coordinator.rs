@@ -1,8 +1,9 @@
-//! The task that updates the state in `Replication`. It receives leader sightings, hints, connection changes and
-//! topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
-//! `leaders.rs` tracks the leaders and builds the route table.
+//! The task that updates the parts of a server's `Replication`. It receives leader sightings, hints, connection changes
+//! and topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
+//! `leaders.rs` tracks the leaders and builds the route table, and `log_release.rs` keeps the log within its limit.
 
 mod leaders;
+mod log_release;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -18,16 +20,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::clock::until_tick;
-use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, Topology};
+use crate::cluster::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
 use crate::raft::{
-    Founding, JOIN_ANEW, LeaderSighting, MetaReplica, NodeFile, Replica, ReplicaSeed, Transport, WRITTEN_AGAIN_MAX,
-    blocking, is_full, leader_transfer, retention, retire_replica,
+    Founding, JOIN_ANEW, LeaderSighting, MetaReplica, NodeFile, Replica, ReplicaSeed, Transport, blocking, is_full,
+    leader_transfer, retention, retire_replica,
 };
-use crate::replication::handle::Replication;
-use crate::replication::parts::Parts;
-use crate::replication::recovery::Recovery;
+use crate::replication::parts::{Replication, ServerBasis};
+use crate::replication::peers::{Contact, set_peers};
+use crate::replication::replicas::Basis;
 use crate::tls::Tls;
 
 /// Hints are sent at every change, and also at this interval for peers that missed one.
@@ -38,8 +40,6 @@ const LATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the connection to a removed node is kept open.
 const PARTING: Duration = Duration::from_secs(3);
-
-const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything the coordinator is started with.
 pub struct Start {
@@ -57,7 +57,7 @@ pub struct Start {
     pub runtimes: Vec<Handle>,
     pub sightings: mpsc::Receiver<LeaderSighting>,
     /// Hints from peers, encoded.
-    pub hints: mpsc::Receiver<(NodeId, bytes::Bytes)>,
+    pub hints: mpsc::Receiver<(NodeId, Bytes)>,
     /// Peers whose connection was made (true) or lost.
     pub connections: mpsc::Receiver<(NodeId, bool)>,
 }
@@ -74,8 +74,7 @@ pub struct Coordinator {
     lost: BTreeMap<NodeId, Instant>,
     /// Nodes that have long been disconnected from this node, and that no connected peer reaches either.
     gone: BTreeSet<NodeId>,
-    leaderless: BTreeMap<GroupId, Instant>,
-    /// The groups in `leaderless` for which a warning has been logged.
+    /// The leaderless groups for which a warning has been logged.
     leaderless_told: BTreeSet<GroupId>,
     /// Peers that were recently removed from the cluster, and when.
     parting: BTreeMap<NodeId, Instant>,
@@ -100,7 +99,7 @@ struct StartRest {
     seed: ReplicaSeed,
     runtimes: Vec<Handle>,
     sightings: mpsc::Receiver<LeaderSighting>,
-    hint_messages: mpsc::Receiver<(NodeId, bytes::Bytes)>,
+    hint_messages: mpsc::Receiver<(NodeId, Bytes)>,
     connections: mpsc::Receiver<(NodeId, bool)>,
 }
 
@@ -109,18 +108,8 @@ type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
 /// Capacity of the channel for started replicas. Further replicas wait for room in it.
 const STARTING_MAX: usize = 64;
 
-pub(super) fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
-    std::iter::once(GroupId::META).chain(topology.groups().keys().copied())
-}
-
-pub(super) fn set_peers(transport: &Transport, topology: &Topology) {
-    for (peer, info) in topology.nodes() {
-        transport.set_peer(*peer, &info.host, info.peer_port);
-    }
-}
-
 fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
-    let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == cluster::MetaRole::Voter);
+    let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == MetaRole::Voter);
     Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect() }
 }
 
@@ -140,43 +129,17 @@ impl Coordinator {
         let plan = file.plan().cloned();
         let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
         let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
-        let parts = Parts {
-            node,
-            announced,
-            meta: meta.group.state.clone(),
-            topology,
-            transport,
-            tls: start.tls,
-            parameters,
-            level: seed.level.clone(),
-            election_timeout: seed.timers.election_max,
-        };
-        let replication = Arc::new(Replication {
-            meta_group: Some(meta.group.clone()),
-            late: seed.late.clone(),
-            changes: seed.changes.clone(),
-            space: seed.space.clone(),
-            memory: seed.memory.clone(),
-            walls: seed.walls.clone(),
-            leaderships: seed.leaderships.clone(),
-            observer: seed.observer.clone(),
-            recovery: Recovery::new(seed.storage, start.is_restart),
-            log_bytes_max: seed.log_bytes_max,
-            ..Replication::without_replicas(parts)
-        });
-        let leaderless = BTreeMap::clone(&replication.leaderless.load());
+        let (meta_state, level, election_timeout) =
+            (meta.group.state.clone(), seed.level.clone(), seed.timers.election_max);
+        let basis = Basis { node, meta_state, topology, parameters, level, election_timeout };
+        let server = ServerBasis { seed: &seed, meta: meta.group.clone(), is_restart: start.is_restart };
+        let replication = Replication::new(basis, Contact { announced, transport, tls: start.tls }, Some(server));
         let file = Arc::new(Mutex::new(file));
         let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
-        Ok(Self::new(replication, meta, plan, leaderless, rest))
+        Ok(Self::new(replication, meta, plan, rest))
     }
 
-    fn new(
-        replication: Arc<Replication>,
-        meta: MetaReplica,
-        plan: Option<FoundingPlan>,
-        leaderless: BTreeMap<GroupId, Instant>,
-        start: StartRest,
-    ) -> Self {
+    fn new(replication: Arc<Replication>, meta: MetaReplica, plan: Option<FoundingPlan>, start: StartRest) -> Self {
         Self {
             replication,
             meta,
@@ -186,7 +149,6 @@ impl Coordinator {
             leads: BTreeSet::new(),
             lost: BTreeMap::new(),
             gone: BTreeSet::new(),
-            leaderless,
             leaderless_told: BTreeSet::new(),
             parting: BTreeMap::new(),
             start,
@@ -214,8 +176,8 @@ impl Coordinator {
         let mut late_interval = tokio::time::interval(LATE_INTERVAL);
         late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let room = self.start.seed.space.room();
-        let mut first_replica = self.replication.recovery.first_replica.subscribe();
-        let mut ended = self.replication.recovery.ended.subscribe();
+        let mut first_replica = self.replication.members.watch_first_replica();
+        let mut ended = self.replication.members.watch_ended();
         self.forget_removed();
         self.arrange_replicas();
         loop {
@@ -227,23 +189,23 @@ impl Coordinator {
                     interval.reset_after(until_tick(HINT_INTERVAL));
                     self.learn_missed_connections();
                     self.look_for_late();
-                    self.replication.announce();
+                    self.replication.peers.announce();
                     self.propose_founding();
                     self.forget_lost();
                     self.look_for_leaders();
                     self.part();
-                    self.replication.drop_forgotten_proxies();
+                    self.replication.peers.drop_forgotten_proxies();
                     self.release_log();
                     if std::mem::take(&mut self.untaken) {
                         topologies.mark_changed();
                     } else if std::mem::take(&mut self.unwritten) {
-                        let topology = self.replication.topology.load_full();
+                        let topology = self.replication.replicas.topology();
                         self.write_down(topology).await;
                     }
                 }
-                _ = late_interval.tick(), if self.replication.is_late() => self.look_again(),
+                _ = late_interval.tick(), if !self.replication.routes.late_here().is_empty() => self.look_again(),
                 // Announce low disk space at once: a leader refuses writes only when it knows that a majority is short.
-                () = room.lowered() => self.replication.announce(),
+                () = room.lowered() => self.replication.peers.announce(),
                 Some(sighting) = self.start.sightings.recv() => self.learn_sighting(sighting),
                 Some((from, bytes)) = self.start.hint_messages.recv() => self.learn_news(from, &bytes),
                 Some((node, connected)) = self.start.connections.recv() => self.learn_connection(node, connected),
@@ -274,11 +236,11 @@ impl Coordinator {
             self.plan = None;
         }
         if let Some(plan) = &self.plan
-            && self.replication.leads_meta()
+            && self.replication.meta.leads()
         {
             let (replication, op) = (self.replication.clone(), MetaOp::Found(Box::new(plan.clone())));
             self.proposals.spawn(async move {
-                if let Err(error) = replication.propose(&op).await {
+                if let Err(error) = replication.meta.propose(&op).await {
                     tracing::info!(%error, "the founding plan is not in the meta log yet");
                 }
             });
@@ -286,73 +248,11 @@ impl Coordinator {
         while self.proposals.try_join_next().is_some() {}
     }
 
-    /// Keeps the shared log within its size limit. A segment stays until every group is purged past it, so a quiet
-    /// group, above all the meta group, would pin every segment. When the log is longer than the busy groups alone
-    /// would keep it, the groups that pin the oldest segments are made to release them.
-    fn release_log(&mut self) {
-        if self.log_checked.elapsed() < LOG_CHECK_INTERVAL {
-            return;
-        }
-        self.log_checked = Instant::now();
-        self.cover_leaderless();
-        let seed = &self.start.seed;
-        let data_bytes = |replica: &Replica| replica.group.keyspace().counters().bytes;
-        let all_data: u64 = self.replicas.values().map(|(_, replica)| data_bytes(replica)).sum();
-        let usual = retention::log_bytes_of(self.replicas.len(), seed.log_bytes_max);
-        // § When the disk is short of space, which the log alone may have caused, the log is limited to the size of the
-        // snapshots that would replace it.
-        let is_short = seed.space.is_short();
-        let bytes_max = if is_short { usual.min(all_data) } else { usual };
-        // A follower that is sent a snapshot needs the entries after it. They are held, but only up to this larger
-        // limit.
-        let overdue = seed.log.pins(usual.saturating_add(all_data.saturating_mul(2)));
-        let mut granted = 0u64;
-        for pin in seed.log.pins(bytes_max) {
-            let log = seed.log.group(pin.group, pin.replica);
-            if (pin.group, pin.replica) == (GroupId::META, self.meta.group.state.replica) {
-                self.proposals.spawn(self.meta.group.release_log(log, pin));
-                continue;
-            }
-            let replica = self.replicas.get(&pin.group).filter(|(id, _)| *id == pin.replica);
-            let Some((_, replica)) = replica else { continue };
-            let may_go = if !is_short {
-                replica.group.acks.held().is_none() || overdue.iter().any(|other| other.group == pin.group)
-            } else if pin.snapshot > pin.purged {
-                true
-            } else {
-                // § All snapshots started in this round must fit together. A snapshot that does not fit is skipped, and
-                // smaller ones may still be written.
-                let wanted = granted.saturating_add(data_bytes(replica));
-                let fits = seed.space.holds_snapshots_of(wanted);
-                granted = if fits { wanted } else { granted };
-                fits
-            };
-            if may_go {
-                self.proposals.spawn(replica.group.release_log(log, pin));
-            }
-        }
-    }
-
-    /// § Snapshots the groups that have long been leaderless. The commit index is known only in memory, so after a
-    /// restart without a quorum their entries could not be applied. If those entries were too many to rewrite, they
-    /// would pin all later segments for as long as the other nodes were away.
-    fn cover_leaderless(&mut self) {
-        for (_, replica) in self.leaderless_told.iter().filter_map(|group| self.replicas.get(group)) {
-            let (group, log) = (replica.group.clone(), &replica.group.log);
-            let covers_more =
-                group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
-            if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {
-                // openraft ignores the request while it is building a snapshot, so it is repeated at the next check.
-                self.proposals.spawn(async move { group.trigger_snapshot().await });
-            }
-        }
-    }
-
     /// Deletes the logs and directories of replicas that the topology has removed, whether just now, before a crash, or
     /// while this node was down.
     fn forget_removed(&mut self) {
-        let topology = self.replication.topology.load_full();
-        let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.node).collect();
+        let topology = self.replication.replicas.topology();
+        let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.replicas.node()).collect();
         kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
         kept.insert((GroupId::META, self.meta.group.state.replica));
         let seed = &self.start.seed;
@@ -375,22 +275,22 @@ impl Coordinator {
     }
 
     async fn take_topology(&mut self, topology: Arc<Topology>) {
-        self.replication.drop_forgotten_proxies();
+        self.replication.peers.drop_forgotten_proxies();
         if !topology.proxies().is_empty() {
             // The news carries the epoch, which tells proxies that there is a new topology to copy.
-            self.replication.announce();
+            self.replication.peers.announce();
         }
         // § Replicas are started and stopped only by a topology that is in the node file. A change of slots alone need
         // not wait for the file, because each group knows which slots it owns and redirects requests for others. The
         // file is written later, so clients of a moved slot wait neither for the write nor for a full disk.
-        if topology.differs_in_slots_alone(&self.replication.topology.load()) {
+        if topology.differs_in_slots_alone(&self.replication.replicas.topology()) {
             self.unwritten = true;
-            self.replication.topology.store(topology);
+            self.replication.replicas.set_topology(topology);
             return self.publish();
         }
-        let node = self.replication.node;
-        set_peers(&self.replication.transport, &topology);
-        for peer in self.replication.topology.load().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
+        let node = self.replication.replicas.node();
+        set_peers(self.replication.peers.transport(), &topology);
+        for peer in self.replication.replicas.topology().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
             self.parting.entry(*peer).or_insert_with(Instant::now);
         }
         self.part();
@@ -402,10 +302,10 @@ impl Coordinator {
         }
         if topology.node(node).is_none() {
             // This node was removed. Until it stops, it keeps using the last topology that included it.
-            return self.replication.mark_removed();
+            return self.replication.members.mark_removed();
         }
         self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
-        self.replication.topology.store(topology);
+        self.replication.replicas.set_topology(topology);
         self.stop_outdated().await;
         self.arrange_replicas();
         self.publish();
@@ -419,7 +319,7 @@ impl Coordinator {
         match written.and_then(|written| written) {
             Ok(()) => {
                 self.unwritten = false;
-                self.replication.transport.set_key_state(self.start.file.lock().record.key_state());
+                self.replication.peers.transport().set_key_state(self.start.file.lock().record.key_state());
             }
             Err(error) if is_full(&error) => {
                 self.untaken = true;
@@ -436,7 +336,7 @@ impl Coordinator {
     /// Drops removed peers after `PARTING`. The delay lets a removed node receive the entry that tells it of its
     /// removal.
     fn part(&mut self) {
-        let transport = &self.replication.transport;
+        let transport = self.replication.peers.transport();
         self.parting.retain(|node, since| {
             let stays = since.elapsed() < PARTING && transport.is_connected(*node);
             if !stays {
@@ -455,8 +355,8 @@ impl Coordinator {
     /// been named its group's initializer, so that it initializes the group when it restarts; see
     /// `GroupInfo::initializer`.
     async fn stop_outdated(&mut self) {
-        let topology = self.replication.topology.load_full();
-        let wanted = self.replication.runnable_replicas(&topology);
+        let topology = self.replication.replicas.topology();
+        let wanted = self.replication.members.runnable_replicas(&topology);
         let begins = |group: &GroupId, (id, replica): &(ReplicaId, Replica)| {
             let is_named = topology.group(*group).is_some_and(|info| info.initializer == *id);
             is_named && replica.group.log.last_log_id().is_none()
@@ -474,7 +374,7 @@ impl Coordinator {
             let Some((id, replica)) = self.replicas.remove(&group) else { continue };
             self.leads.remove(&group);
             self.publish_groups();
-            self.replication.transport.deregister(group, id);
+            self.replication.peers.transport().deregister(group, id);
             let stopped = replica.group.clone();
             replica.stop().await;
             self.stopped.insert(group, Instant::now());
@@ -487,15 +387,12 @@ impl Coordinator {
     /// Starts the replicas that the topology assigns to this node, and publishes which fenced groups have stopped here.
     /// Call this after `stop_outdated`.
     fn arrange_replicas(&mut self) {
-        let topology = self.replication.topology.load_full();
+        let topology = self.replication.replicas.topology();
         let is_stopped = |group: &GroupId| {
             topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
         };
-        self.replication
-            .recovery
-            .stopped
-            .store(Arc::new(topology.groups().keys().copied().filter(is_stopped).collect()));
-        for (group, replica) in self.replication.runnable_replicas(&topology) {
+        self.replication.members.note_stopped(topology.groups().keys().copied().filter(is_stopped).collect());
+        for (group, replica) in self.replication.members.runnable_replicas(&topology) {
             if self.replicas.contains_key(&group) || !self.starting.insert(group) {
                 continue;
             }
@@ -521,7 +418,8 @@ impl Coordinator {
         match result {
             Ok(replica) => {
                 let handle = replica.group.clone();
-                let preferred = self.replication.topology.load().group(group).is_some_and(|info| info.preferred == id);
+                let preferred =
+                    self.replication.replicas.topology().group(group).is_some_and(|info| info.preferred == id);
                 if preferred && handle.state().found_term > 0 {
                     self.proposals.spawn(leader_transfer::stand_first(handle, self.start.seed.timers));
                 }
@@ -542,6 +440,6 @@ impl Coordinator {
 
     fn publish_groups(&self) {
         let groups = self.replicas.iter().map(|(group, (_, replica))| (*group, replica.group.clone())).collect();
-        self.replication.groups.store(Arc::new(groups));
+        self.replication.replicas.set_running(groups);
     }
 }

@@ -3,41 +3,38 @@
 use crate::cluster::{GroupId, LinkState, MoveState};
 use crate::metrics::NodeMetrics;
 use crate::raft::Group;
-use crate::replication::handle::Replication;
+use crate::replication::parts::Replication;
 
-impl Replication {
-    pub fn sample_metrics(&self, metrics: &NodeMetrics) {
-        let (topology, reachable) = (self.topology(), self.reachable());
-        metrics.ready.set(u8::from(self.readiness().is_ok()));
-        metrics.nodes.set(topology.nodes().len() as f64);
-        metrics.proxies.set(topology.proxies().len() as f64);
-        let unreachable = topology.nodes().keys().filter(|node| !reachable.contains(node));
-        metrics.nodes_unreachable.set(unreachable.count() as f64);
-        let leaderless = topology.groups_in_use().chain([GroupId::META]).filter(|group| !self.is_led(*group));
-        metrics.groups_without_leader.set(leaderless.count() as f64);
-        let stalled: usize = self.progress.load().values().map(|progress| progress.stalls.len()).sum();
-        metrics.replicas_stalled.set(stalled as f64);
-        let is_open = |state: &MoveState| matches!(state, MoveState::Started | MoveState::Aborted { again: true });
-        metrics.slots_moving.set(topology.moves().filter(|(_, slot_move)| is_open(&slot_move.state)).count() as f64);
-        let following = self.follow_status_here();
-        metrics.following.set(u8::from(following.is_some()));
-        let link = following.unwrap_or_default().link;
-        metrics.follow_link_up.set(u8::from(link.state == LinkState::Connected));
-        metrics.follow_stopped.set(u8::from(link.state == LinkState::Stopped));
-        metrics.follow_lag_bytes.set(link.lag_bytes as f64);
-        metrics.rebalance_paused.set(u8::from(topology.is_paused()));
-        metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);
-        for group in self.groups() {
-            let metrics = &group.state().metrics;
-            metrics.slots.set(topology.slots_of(group.id()).count() as f64);
-            metrics.lag_entries.set(if group.leads() { self.lag_entries_max(&group) as f64 } else { 0.0 });
-        }
+pub(crate) fn sample_metrics(replication: &Replication, metrics: &NodeMetrics) {
+    let (topology, reachable) = (replication.replicas.topology(), replication.peers.reachable());
+    metrics.ready.set(u8::from(replication.readiness.cluster_readiness().is_ok()));
+    metrics.nodes.set(topology.nodes().len() as f64);
+    metrics.proxies.set(topology.proxies().len() as f64);
+    let unreachable = topology.nodes().keys().filter(|node| !reachable.contains(node));
+    metrics.nodes_unreachable.set(unreachable.count() as f64);
+    let leaderless = topology.groups_in_use().chain([GroupId::META]).filter(|group| !replication.routes.is_led(*group));
+    metrics.groups_without_leader.set(leaderless.count() as f64);
+    metrics.replicas_stalled.set(replication.reports.stalled_count() as f64);
+    let is_open = |state: &MoveState| matches!(state, MoveState::Started | MoveState::Aborted { again: true });
+    metrics.slots_moving.set(topology.moves().filter(|(_, slot_move)| is_open(&slot_move.state)).count() as f64);
+    let following = replication.settings.follow_status_here();
+    metrics.following.set(u8::from(following.is_some()));
+    let link = following.unwrap_or_default().link;
+    metrics.follow_link_up.set(u8::from(link.state == LinkState::Connected));
+    metrics.follow_stopped.set(u8::from(link.state == LinkState::Stopped));
+    metrics.follow_lag_bytes.set(link.lag_bytes as f64);
+    metrics.rebalance_paused.set(u8::from(topology.is_paused()));
+    metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);
+    for group in replication.replicas.groups() {
+        let metrics = &group.state().metrics;
+        metrics.slots.set(topology.slots_of(group.id()).count() as f64);
+        metrics.lag_entries.set(if group.leads() { lag_entries_max(&group) as f64 } else { 0.0 });
     }
+}
 
-    /// How far the slowest replica is behind. Only the group's leader knows this.
-    fn lag_entries_max(&self, group: &Group) -> u64 {
-        let status = self.membership(group);
-        let stored = status.members.keys().map(|replica| status.matched.get(replica).copied().unwrap_or(0));
-        stored.min().map_or(0, |index| status.last_log_index.saturating_sub(index))
-    }
+/// How far the slowest replica is behind. Only the group's leader knows this.
+fn lag_entries_max(group: &Group) -> u64 {
+    let status = group.membership();
+    let stored = status.members.keys().map(|replica| status.matched.get(replica).copied().unwrap_or(0));
+    stored.min().map_or(0, |index| status.last_log_index.saturating_sub(index))
 }

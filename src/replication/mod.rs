@@ -1,26 +1,25 @@
-//! Replication for a whole node: all its replicas, the topology, routing, and calls between nodes.
+//! Replication for a whole node: its replicas, routes, peers, members and cluster-wide settings.
 //!
-//! `handle` defines [`Replication`], which the other files extend, and `coordinator` is the task that updates it.
+//! [`Replication`] only holds the parts below. Each part is a folder with one struct, whose fields are private to it,
+//! and uses only the rows above it; `tests/tidy/layers.rs` checks that. A task is a method of the part that it belongs
+//! to.
 //!
-//! | subject | files |
+//! | part | what it holds |
 //! |---|---|
-//! | requests between nodes, other than Raft's | `peers`, `proposal_parts`, `server_questions` |
-//! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
-//! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
-//! | proxies, and what they share with servers | `proxies`, `parts` |
-//! | this node's availability zone | `zone_record` |
-//! | ACL users | `users` |
-//! | the key of an upgraded cluster | `key_rollout` |
-//! | moving leaders and replicas | `hand_over`, `new_replicas` |
-//! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
-//! | replicas in memory that a restart has lost | `recovery` |
-//! | groups that were reset while this node was away | `ended_groups` |
-//! | whether this node is ready | `node_readiness`, `first_readiness` |
-//! | where peers were found before a restart | `peer_ips` |
-//! | moving slots | `move_calls`, `page_parts` |
-//! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
-//! | memory use and access hints, for eviction | `memory_reports` |
-//! | the memory that the nodes have left | `headroom_polls` |
+//! | `replicas` | the replicas on this node, the topology, memory |
+//! | `routes` | the leaders, and where each request goes |
+//! | `peers` | links to other nodes, and their news |
+//! | `meta` | proposals to the meta group; changes of a group's voters |
+//! | `settings` | cluster-wide parameters, users, libraries, the cluster key, following a Redis |
+//! | `reports` | status, stalls, slot loads, memory reports |
+//! | `moves` | moving slots, leaderships and replicas |
+//! | `members` | nodes that join, leave, move or come back |
+//! | `proxy` | how a proxy stays in its cluster |
+//! | `readiness` | whether this node is ready |
+//!
+//! `failure`, `polling` and `long_messages` lie below all parts. On top, `answers` hands each question of a peer to its
+//! part, and `gauges` samples the metrics. Only `coordinator` on a server, or `proxy_router` on a proxy, changes
+//! `replicas` and `routes`.
 //!
 //! # Tasks
 //!
@@ -29,77 +28,59 @@
 //! | task in | wakes on | does |
 //! |---|---|---|
 //! | `coordinator` | topologies, leader gossip | keeps the routes, starts replicas |
-//! | `peers` | peers | answers their questions |
-//! | `addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
-//! | `peer_ips` | connections | stores the IP addresses of peers |
-//! | `ended_groups` | a timer | stops the replicas of groups that were reset while this node was cut off |
-//! | `membership_discovery` | a timer | learns of changes made in this node's absence |
-//! | `cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
-//! | `group_count` | topologies | logs this node's `cluster-enabled` |
-//! | `zone_record` | a timer | logs this node's `availability-zone` |
-//! | `key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
-//! | `stalls` | a timer | notices replicas that make no progress |
-//! | `rollback` | a timer | tells nodes that they have lost entries |
-//! | `headroom_polls` | a timer, a claim | measures this node's memory, and asks the peers for theirs |
-//! | `memory_reports` | a timer, memory pressure | sends memory use and access hints |
-//! | `recovery` | the start | on a restarted node in memory, has the lost replicas replaced |
-//! | `proxies/routing` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
-//! | `proxies/roster` | a timer | on the meta group's leader, forgets absent proxies |
+//! | `proxy_router` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
+//! | `answers` | peers | answers their questions |
+//! | `peers/peer_ips` | connections | stores the IP addresses of peers |
+//! | `settings/cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
+//! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
+//! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
+//! | `reports/stalls` | a timer | notices replicas that make no progress |
+//! | `reports/headroom_polls` | a timer, a claim | measures this node's memory, and asks the peers for theirs |
+//! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints |
+//! | `members/addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
+//! | `members/ended_groups` | a timer | stops the replicas of groups that were reset while this node was cut off |
+//! | `members/membership_discovery` | a timer | learns of changes made in this node's absence |
+//! | `members/group_count` | topologies | logs this node's `cluster-enabled` |
+//! | `members/rollback` | a timer | tells nodes that they have lost entries |
+//! | `members/recovery` | the start | on a restarted node in memory, has the lost replicas replaced |
+//! | `members/roster` | a timer | on the meta group's leader, forgets absent proxies |
 
-mod addresses;
-mod cluster_config;
+mod answers;
 mod coordinator;
-mod discovered_peers;
-mod ended_groups;
-mod first_readiness;
-mod following;
+mod failure;
 mod gauges;
-mod group_count;
-mod hand_over;
-mod handle;
-mod headroom_polls;
-mod key_rollout;
-mod libraries;
+mod long_messages;
 mod members;
-mod membership_discovery;
-mod memory;
-mod memory_reports;
-mod move_calls;
-mod new_replicas;
-mod node_readiness;
-mod page_parts;
+mod meta;
+mod moves;
 mod parts;
-mod peer_ips;
 mod peers;
-mod proposal_parts;
-mod proxies;
-mod recovery;
-mod rollback;
-mod server_questions;
-mod slot_loads;
-mod slot_requests;
-mod stalls;
-mod status;
-mod users;
-mod zone_record;
+mod polling;
+mod proxy;
+mod proxy_router;
+mod readiness;
+mod released;
+mod replicas;
+mod reports;
+mod routes;
+mod settings;
 
-pub use addresses::{announce_address, check_name, check_no_copy, check_no_copy_over, find_peers};
-pub use cluster_config::{ConfigureError, follow_config};
+pub use answers::answer_questions;
 pub use coordinator::{Coordinator, Start};
-pub(crate) use following::{FollowChange, FollowError};
-pub use handle::{Replication, Route};
-pub(crate) use headroom_polls::watch_headroom;
-pub use libraries::LibraryFailure;
-pub use members::join_other;
-pub use membership_discovery::watch_membership;
-pub use memory_reports::report_memory;
-pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
-pub use new_replicas::AwaitedSnapshot;
-pub use peers::{PeerInbox, Question, answer_questions};
-pub(crate) use proxies::{ProxyRouter, ProxyStart};
-pub use recovery::ReplicaReport;
-pub use rollback::report_rollbacks;
-pub use slot_loads::SlotLoad;
-pub use stalls::watch_stalls;
-pub use status::LedGroup;
-pub use users::UserFailure;
+pub(crate) use failure::Failure;
+pub(crate) use gauges::sample_metrics;
+pub use long_messages::PART_BYTES;
+pub use members::{ReplicaReport, check_no_copy, check_no_copy_over, join_other};
+pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, STEP_WAIT_MAX};
+pub use parts::Replication;
+pub(crate) use peers::check_resolvable;
+pub use peers::{PeerInbox, Question};
+pub(crate) use proxy_router::{ProxyRouter, ProxyStart};
+pub use released::{
+    announce_address, check_name, find_peers, follow_config, report_memory, report_rollbacks, watch_membership,
+    watch_stalls,
+};
+pub use reports::{LedGroup, SlotLoad};
+pub use routes::Route;
+pub use settings::{ConfigureError, LibraryFailure, UserFailure};
+pub(crate) use settings::{FollowChange, FollowError};

@@ -1,80 +1,65 @@
-//! Builds the [`Replication`] of a node without replicas. A proxy uses it as it is, and a server adds its own parts.
+//! [`Replication`], which only holds the parts, and the order in which they are built.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU16;
-use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use tokio::time::Instant;
+use crate::config::Storage;
+use crate::raft::{MetaGroup, ReplicaSeed};
+use crate::replication::members::{Members, Recovery};
+use crate::replication::meta::Meta;
+use crate::replication::moves::Moves;
+use crate::replication::peers::{Contact, Peers};
+use crate::replication::proxy::Proxy;
+use crate::replication::readiness::Readiness;
+use crate::replication::replicas::{Basis, Replicas};
+use crate::replication::reports::Reports;
+use crate::replication::routes::Routes;
+use crate::replication::settings::ClusterSettings;
 
-use crate::cluster::{Hints, NodeId, NodeInfo, RouteTable, Topology};
-use crate::config::{ConfigTable, Storage};
-use crate::raft::{MemoryAccounts, MetaState, Space, Transport};
-use crate::replication::coordinator::all_groups;
-use crate::replication::first_readiness::FirstReadiness;
-use crate::replication::handle::Replication;
-use crate::replication::recovery::Recovery;
-use crate::tls::Tls;
+/// Everything that a node knows of its cluster, and can do in it. Each part uses only the parts before it.
+pub struct Replication {
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) meta: Arc<Meta>,
+    pub(crate) settings: Arc<ClusterSettings>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) moves: Arc<Moves>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) proxy: Arc<Proxy>,
+    pub(crate) readiness: Arc<Readiness>,
+}
 
-/// What servers and proxies both have.
-pub(super) struct Parts {
-    pub node: NodeId,
-    pub announced: NodeInfo,
-    pub meta: Arc<MetaState>,
-    pub topology: Arc<Topology>,
-    pub transport: Transport,
-    pub tls: Tls,
-    pub parameters: Arc<ConfigTable>,
-    pub level: Arc<AtomicU16>,
-    pub election_timeout: Duration,
+/// What a server has, and a proxy lacks.
+pub(super) struct ServerBasis<'a> {
+    pub seed: &'a ReplicaSeed,
+    pub meta: MetaGroup,
+    /// An earlier process has run as this member.
+    pub is_restart: bool,
+}
+
+impl std::fmt::Debug for Replication {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Replication({:?})", self.replicas.node())
+    }
 }
 
 impl Replication {
-    pub(super) fn without_replicas(parts: Parts) -> Self {
-        let Parts { node, announced, meta, topology, transport, tls, parameters, level, election_timeout } = parts;
-        Self {
-            routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
-            leaderless: ArcSwap::from_pointee(all_groups(&topology).map(|group| (group, Instant::now())).collect()),
-            first_readiness: FirstReadiness::new(&topology),
-            topology: ArcSwap::new(topology),
-            space: Arc::new(Space::new(Arc::default())),
-            memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
-            recovery: Recovery::new(Storage::Disk, false),
-            node,
-            announced,
-            meta,
-            transport,
-            tls,
-            parameters,
-            level,
-            election_timeout,
-            meta_group: None,
-            log_bytes_max: 0,
-            config: Default::default(),
-            proposal_parts: Default::default(),
-            server_questions: Default::default(),
-            hints: Default::default(),
-            groups: Default::default(),
-            lost: Default::default(),
-            leaving: Default::default(),
-            leaves: Default::default(),
-            late: Default::default(),
-            page_parts: Default::default(),
-            changes: Default::default(),
-            removed: Default::default(),
-            hearsay: Default::default(),
-            walls: Default::default(),
-            leaderships: Default::default(),
-            observer: Default::default(),
-            levels: Default::default(),
-            connected: Default::default(),
-            slot_requests: Default::default(),
-            served: Default::default(),
-            progress: Default::default(),
-            rollback: Default::default(),
-            relays: Default::default(),
-            topology_copies: Default::default(),
-        }
+    pub(super) fn new(basis: Basis, contact: Contact, server: Option<ServerBasis<'_>>) -> Arc<Self> {
+        assert_eq!(server.is_none(), basis.node.is_proxy(), "a node's id tells whether it is a proxy");
+        let seed = server.as_ref().map(|server| server.seed);
+        let is_restart = server.as_ref().is_some_and(|server| server.is_restart);
+        let recovery = Recovery::new(seed.map_or(Storage::Disk, |seed| seed.storage), is_restart);
+        let replicas = Arc::new(Replicas::new(basis, seed));
+        let routes = Arc::new(Routes::new(&replicas, seed));
+        let peers = Arc::new(Peers::new(&replicas, &routes, contact));
+        let meta = Arc::new(Meta::new(&replicas, &routes, &peers, server.map(|server| server.meta)));
+        let settings = Arc::new(ClusterSettings::new(&replicas, &routes, &peers, &meta));
+        let reports = Arc::new(Reports::new(&replicas, &routes, &peers, &meta, &settings));
+        let moves = Arc::new(Moves::new(&replicas, &routes, &peers, &meta, seed.map_or(0, |seed| seed.log_bytes_max)));
+        let members = Arc::new(Members::new(&replicas, &routes, &peers, &meta, &settings, &reports, recovery));
+        let proxy = Arc::new(Proxy::new(&replicas, &peers, &meta));
+        let readiness =
+            Arc::new(Readiness::new(&replicas, &routes, &peers, &meta, &settings, &reports, &members, &proxy));
+        Arc::new(Self { replicas, routes, peers, meta, settings, reports, moves, members, proxy, readiness })
     }
 }

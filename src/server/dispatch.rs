@@ -219,7 +219,7 @@ fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> boo
         ScriptSource::Sha => shared.scripts.get(word).map(|script| Program::Script(script).flags()),
         ScriptSource::Function => shared
             .functions
-            .find(shared.replication.newest_topology().libraries(), word)
+            .find(shared.replication.replicas.newest_topology().libraries(), word)
             .map(|function| function.flags()),
     };
     flags.is_some_and(|flags| flags.no_writes)
@@ -234,7 +234,7 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, sessi
         Ok(target) => target,
         Err(error) => return refused(error),
     };
-    let dispatch = match shared.replication.route(target.key_slot) {
+    let dispatch = match shared.replication.routes.route(target.key_slot) {
         Route::Local(group) => match refusal_at(&group, target, args, shared) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
@@ -243,7 +243,7 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, sessi
             session.note_redirect();
             return refused(moved(target.key_slot, &address));
         }
-        Route::Moved(_) if let Some(node) = shared.replication.leader_of(target.key_slot) => {
+        Route::Moved(_) if let Some(node) = shared.replication.routes.leader_of(target.key_slot) => {
             Dispatch::Forwarded { target, node }
         }
         Route::Moved(_) | Route::Park => return Dispatch::Park(target.key_slot),
@@ -266,7 +266,7 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
     }
     let target =
         target_of(row, args, shared).ok().filter(|_| argument_bytes(args) <= command::op::ARGUMENT_BYTES_MAX)?;
-    Some(Keyed { target, group: shared.replication.follower_of(target.key_slot)? })
+    Some(Keyed { target, group: shared.replication.routes.follower_of(target.key_slot)? })
 }
 
 /// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.

@@ -124,8 +124,8 @@ impl Forming {
         };
         if let Some(shared) = leader.shared() {
             leader.spawn(async move {
-                let joined = shared.replication.join(&op, Newcomer::Returning, held.as_deref()).await;
-                *slot.lock() = Some(joined);
+                let joined = shared.replication.members.join(&op, Newcomer::Returning, held.as_deref()).await;
+                *slot.lock() = Some(joined.map_err(|failure| failure.to_string()));
             });
         }
         answer

@@ -58,5 +58,5 @@ fn lose_founder(world: &mut World) -> Result<(), String> {
 fn lead_all(world: &World, nodes: &[usize]) -> bool {
     let seen: Vec<Seen> = world.seen().into_iter().filter(|seen| nodes.contains(&seen.node)).collect();
     let is_led = |group| seen.iter().any(|seen| seen.groups.iter().any(|here| here.id() == group && here.leads()));
-    seen.first().is_some_and(|first| first.replication.topology().groups_in_use().all(is_led))
+    seen.first().is_some_and(|first| first.replication.replicas.topology().groups_in_use().all(is_led))
 }

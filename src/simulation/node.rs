@@ -262,8 +262,8 @@ impl Machine {
         let Some(shared) = self.shared() else {
             return Err(if self.forming.is_some() { "it is forming" } else { "it is starting" }.to_owned());
         };
-        match shared.replication.is_formed() {
-            true => shared.replication.readiness(),
+        match shared.replication.routes.is_formed() {
+            true => shared.replication.readiness.cluster_readiness().map_err(|reason| reason.to_string()),
             false => Err("the cluster is not formed".to_owned()),
         }
     }
@@ -336,7 +336,7 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     running.spawn(coordinator.run(stopped));
     tokio::select! {
         biased;
-        () = removed.removed() => REMOVED.to_owned(),
+        () = removed.members.removed() => REMOVED.to_owned(),
         reason = failures.recv() => reason.unwrap_or_default(),
         reason = log.failure() => reason.to_string(),
     }

@@ -164,7 +164,8 @@ fn late_call(world: &mut World) -> Result<(), String> {
 
 fn overtaken_call(world: &mut World) -> Result<(), String> {
     let (origin, leader, mut client) = connect(world, "overtaken")?;
-    let group = world.machines[leader].shared().and_then(|shared| shared.replication.group(FIRST)).expect("it leads");
+    let group =
+        world.machines[leader].shared().and_then(|shared| shared.replication.replicas.group(FIRST)).expect("it leads");
     group.delay_applies(CALM_MS);
     client.send("INCR overtaken", "2");
     world.idle(COMMIT_MS)?;
@@ -194,7 +195,12 @@ fn stale_users(world: &mut World) -> Result<(), String> {
     world.machines[leader].spawn(async move {
         let rules = "on nopass ~* &* +@all -incr -flushall -watch -blpop".split(' ').map(Vec::from);
         let edits = UserEdits::from([(b"default".to_vec(), Some(UserRules(rules.collect())))]);
-        shared.replication.change_users::<UserFailure>(None, |_| Ok(edits.clone())).await.expect("there is no fault");
+        shared
+            .replication
+            .settings
+            .change_users::<UserFailure>(None, |_| Ok(edits.clone()))
+            .await
+            .expect("there is no fault");
         shared.update_users();
     });
     world.idle(CALM_MS)?;
@@ -236,7 +242,7 @@ fn connect(world: &mut World, key: &str) -> Result<(usize, usize, ExactClient), 
 
 /// Writes until the nodes have snapshots of all entries so far, and then restarts them one after the other.
 fn restart_from_snapshots(world: &mut World, leader: usize, nodes: &[usize]) -> Result<(), String> {
-    let replica = |world: &World, node: usize| world.machines[node].shared()?.replication.group(FIRST);
+    let replica = |world: &World, node: usize| world.machines[node].shared()?.replication.replicas.group(FIRST);
     let index = replica(world, leader).map_or(0, |group| group.applied_index());
     let mut writer = ExactClient::at(leader, world);
     while nodes.iter().any(|node| replica(world, *node).is_some_and(|group| group.snapshot_index() <= index)) {

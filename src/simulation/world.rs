@@ -263,7 +263,7 @@ impl World {
     pub fn seen(&self) -> Vec<Seen> {
         let see = |machine: &Machine| {
             let replication = machine.shared()?.replication.clone();
-            let groups = replication.groups();
+            let groups = replication.replicas.groups();
             Some(Seen { node: machine.index, replication, groups })
         };
         self.machines.iter().filter_map(see).collect()

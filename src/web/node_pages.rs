@@ -64,7 +64,7 @@ pub fn responder(
         }),
         status: Box::new(move || {
             let replication = asked.get().and_then(Weak::upgrade)?.replication.clone();
-            Some(Box::pin(async move { replication.status().await }))
+            Some(Box::pin(async move { replication.reports.status().await }))
         }),
     };
     let routes = Arc::new(Routes::new(pages, node, workers.handles().to_vec()));
@@ -96,7 +96,7 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
     let mut stopping = shared.stop_requested.subscribe();
     loop {
         // The first readiness has its own conditions, which must not depend on when the first probe comes.
-        if !shared.replication.has_been_ready() {
+        if !shared.replication.readiness.has_been_ready() {
             let _ = node_readiness(&shared);
         }
         let now = if *stopping.borrow() {
@@ -104,7 +104,7 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
         } else if shared.is_loading.load(Ordering::Acquire) {
             Err("replicaof is not in force yet".to_owned())
         } else {
-            shared.replication.readiness()
+            shared.replication.readiness.cluster_readiness().map_err(|reason| reason.to_string())
         };
         let now = Health { ready: now.is_ok(), reason: now.err().unwrap_or_else(|| "ok".to_owned()) };
         health.send_if_modified(|known| {
@@ -122,7 +122,8 @@ pub(super) fn node_readiness(shared: &Shared) -> Result<(), String> {
     if *shared.stop_requested.borrow() {
         return Err("stopping".to_owned());
     }
-    shared.replication.node_readiness(LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max())
+    let leader_wait = LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max();
+    shared.replication.readiness.node_readiness(leader_wait).map_err(|reason| reason.to_string())
 }
 
 /// Samples what is a state rather than an event, and keeps the histograms' memory bounded.

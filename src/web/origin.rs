@@ -29,5 +29,5 @@ fn is_trusted(header: &HeaderValue, shared: &Shared) -> bool {
     let host = authority.host();
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
         || host.eq_ignore_ascii_case("localhost")
-        || shared.replication.topology().nodes().values().any(|node| node.host.eq_ignore_ascii_case(host))
+        || shared.replication.replicas.topology().nodes().values().any(|node| node.host.eq_ignore_ascii_case(host))
 }

@@ -44,9 +44,9 @@ impl Reports {
     pub async fn get(&self, path: &str, shared: Arc<Shared>) -> Option<Bytes> {
         let report = match path {
             "/api/v1/cluster" => self.cluster.or_make(cluster(shared)),
-            "/api/v1/slots" => self.slots.or_make(async move { slots(&shared.replication.topology()) }),
+            "/api/v1/slots" => self.slots.or_make(async move { slots(&shared.replication.replicas.topology()) }),
             "/api/v1/traffic" => self.traffic.or_make(traffic(shared)),
-            "/api/v1/events" => self.events.or_make(async move { events(&shared.replication.topology()) }),
+            "/api/v1/events" => self.events.or_make(async move { events(&shared.replication.replicas.topology()) }),
             _ => return None,
         };
         Some(report.await)
@@ -63,7 +63,7 @@ impl Latest {
 }
 
 async fn cluster(shared: Arc<Shared>) -> Value {
-    let status = shared.replication.status().await;
+    let status = shared.replication.reports.status().await;
     let mut report = json!(status);
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));

@@ -68,6 +68,30 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "replication",
+        &[
+            "failure",
+            "polling",
+            "long_messages",
+            "replicas",
+            "routes",
+            "peers",
+            "meta",
+            "settings",
+            "reports",
+            "moves",
+            "members",
+            "proxy",
+            "readiness",
+            "parts",
+            "gauges",
+            "answers",
+            "coordinator",
+            "proxy_router",
+            "released",
+        ],
+    ),
+    (
         "command",
         &[
             "errors",
@@ -272,6 +296,17 @@ fn openraft_appears_in_the_raft_folder_alone() {
         offences.extend(lines.map(|(number, _)| format!("{}:{number}", source.path)));
     }
     assert_none("openraft stays behind src/raft.", &offences);
+}
+
+#[test]
+fn replication_only_holds_its_parts() {
+    let mut offences = Vec::new();
+    for source in sources().iter().filter(|source| source.is_library()) {
+        let is_allowed = ["src/replication/parts.rs", "src/replication/released.rs"].contains(&source.path.as_str());
+        let blocks = source.code().filter(|(_, line)| !is_allowed && line.starts_with("impl Replication "));
+        offences.extend(blocks.map(|(number, _)| format!("{}:{number}", source.path)));
+    }
+    assert_none("A method belongs to one of the parts of Replication.", &offences);
 }
 
 #[test]

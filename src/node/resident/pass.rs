@@ -29,7 +29,7 @@ pub struct Pass {
 
 impl Pass {
     pub fn new(shared: &Shared, pace_if_pressed: Pace) -> Self {
-        let groups = shared.replication.groups().iter().map(|group| group.id()).collect();
+        let groups = shared.replication.replicas.groups().iter().map(|group| group.id()).collect();
         let (cursor, relocation) = Default::default();
         Self { pace_if_pressed, groups, cursor, relocation, began: Instant::now(), paused: Instant::now() }
     }
@@ -51,7 +51,7 @@ impl Pass {
 
     /// False when the group is done, or gone.
     async fn advance_in(&mut self, shared: &Shared, id: GroupId, pace: Pace, ends: Instant) -> bool {
-        let Some(group) = shared.replication.group(id) else { return false };
+        let Some(group) = shared.replication.replicas.group(id) else { return false };
         let (mut cursor, mut relocation, runtime) =
             (self.cursor, std::mem::take(&mut self.relocation), group.runtime.clone());
         let mut paused = self.paused;

@@ -2,7 +2,7 @@
 //!
 //! This is about each process's own limit (cgroup, address space or machine), whether or not there is a `maxmemory`.
 //! Each node measures its resident size, and asks the nodes with which it shares groups for theirs
-//! (`replication/headroom_polls.rs`). Between two measurements, the growth of the data stands in.
+//! (`replication/reports/headroom_polls.rs`). Between two measurements, the growth of the data stands in.
 //!
 //! The leaders of a node's groups decide at the same time. So each uses only a share of the free memory by itself. For
 //! more it makes a *claim*, which the nodes note before they answer, so that two leaders cannot both take the same

@@ -354,7 +354,8 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.lease.end_of_others(vote.leader_id);
         self.tail.lock().vote = Some(*vote);
-        // An in-memory replica does not outlive its process, so its vote is not stored. See `replication/recovery.rs`.
+        // An in-memory replica does not outlive its process, so its vote is not stored. See
+        // `replication/members/recovery.rs`.
         let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (done, finished) = oneshot::channel();
         let pushed = queue.push_all(self.key, |push| {

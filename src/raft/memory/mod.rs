@@ -3,7 +3,7 @@
 //! `maxmemory` bounds the data of all replicas on a node, but only a group's leader can remove the group's keys.
 //! `accounts` collects the sizes of this node's replicas and the reports of its peers, `shares` decides from them
 //! what a group has to give up, and `evictor` turns that into ops for the group's next entry. The proposer calls it in
-//! `raft/group/room.rs`, and `replication/memory_reports.rs` carries the reports.
+//! `raft/group/room.rs`, and `replication/reports/memory_reports.rs` carries the reports.
 
 mod accounts;
 mod evictor;

@@ -1,5 +1,5 @@
 //! The kinds of question that `Transport::ask` carries, each with its number on the wire and the feature level that
-//! introduced it. Numbers are never reused. `replication/peers.rs` answers them, with the files beside it.
+//! introduced it. Numbers are never reused. `replication/answers.rs` hands each to the part that answers it.
 
 use crate::cluster::LATEST_LEVEL;
 
@@ -59,7 +59,7 @@ ask_kinds! {
     Config = 20, level 2;
     /// Report how much memory the receiver's data takes. The body is empty.
     Memory = 21, level 2;
-    /// The body is a part of a meta op that is too long for [`Ask::Propose`]; see `proposal_parts.rs`.
+    /// The body is a part of a meta op that is too long for [`Ask::Propose`]; see `meta/proposals.rs`.
     ProposePart = 27, level 2;
     /// The body is a report of memory use with access hints; see `memory_reports.rs`.
     MemoryReport = 30, level 2;
@@ -70,11 +70,11 @@ ask_kinds! {
     Server = 51, level 2;
     /// Report how far back the receiver's `--history` reaches. The body is empty.
     History = 59, level 3;
-    /// A proxy asks for a piece of the topology; see `proxies/topology_copies.rs`.
+    /// A proxy asks for a piece of the topology; see `proxy/topology_copies.rs`.
     Topology = 60, level 3;
-    /// A proxy asks a server to pass a question on to another proxy; see `proxies/relaying.rs`.
+    /// A proxy asks a server to pass a question on to another proxy; see `peers/relaying.rs`.
     Relay = 61, level 3;
-    /// Compare passwords. The body is postcard of the digest of a proxy's `requirepass`; see `proxies/password.rs`.
+    /// Compare passwords. The body is postcard of the digest of a proxy's `requirepass`; see `proxy/password.rs`.
     SharesPassword = 62, level 3;
     /// The body is postcard of a `FollowChange`, for the leader of the only group; see `following.rs`.
     ChangeFollowing = 70, level 3;

@@ -189,8 +189,8 @@ impl PeerNetwork {
         }
     }
 
-    /// § The replica has lost entries that it acknowledged (`replication/rollback.rs`). Reporting the conflict would
-    /// break openraft's invariants, so the replica is reported as unreachable until it is replaced.
+    /// § The replica has lost entries that it acknowledged (`replication/members/rollback.rs`). Reporting the conflict
+    /// would break openraft's invariants, so the replica is reported as unreachable until it is replaced.
     #[cold]
     fn refuse_rollback(&self) -> RPCError<TypeConfig> {
         if self.acks.record_rollback(self.target) {

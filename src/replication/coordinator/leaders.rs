@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Coordinator, all_groups};
-use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, RouteTable, Topology};
+use super::Coordinator;
+use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, Topology};
 use crate::raft::{LeaderSighting, Leaderships, Replica};
-use crate::slot::Slot;
+use crate::replication::replicas::all_groups;
+use crate::replication::routes::Leaders;
 
 /// How long requests are not routed to a leader whose connection was lost. Elections take less, even on a busy machine.
 const LOST_LEADER_DOUBT: Duration = Duration::from_secs(5);
@@ -55,29 +56,23 @@ impl Coordinator {
         }
         if changed {
             self.publish();
-            self.replication.announce();
+            self.replication.peers.announce();
         }
     }
 
     pub(super) fn learn_connection(&mut self, node: NodeId, connected: bool) {
         if node.is_proxy() {
             // No route depends on a proxy's link, but the other proxies need to know which servers reach it.
-            return self.replication.announce();
+            return self.replication.peers.announce();
         }
         if connected {
             self.lost.remove(&node);
             self.gone.remove(&node);
             // Send the news at once. The peer needs it, including the wall clock, before it leads any group.
-            self.replication.announce();
+            self.replication.peers.announce();
         } else {
             self.lost.insert(node, Instant::now());
-            self.replication.connected.lock().remove(&node);
-            self.replication.space.forget(node);
-            self.replication.walls.forget(node);
-            // The peer may come back with another release.
-            self.replication.levels.lock().remove(&node);
-            self.learn_departure(node, false);
-            self.learn_late(node, BTreeSet::new());
+            self.replication.peers.forget_news(node);
             self.succeed(node);
         }
         self.publish();
@@ -89,15 +84,15 @@ impl Coordinator {
         if !self.start.connections.is_empty() {
             return;
         }
-        let heard = self.replication.connected.lock().keys().copied().collect();
-        for (node, connected) in missed_connections(&heard, &self.lost, &self.replication.reachable()) {
+        let heard = self.replication.peers.read_links(|reports| reports.keys().copied().collect());
+        for (node, connected) in missed_connections(&heard, &self.lost, &self.replication.peers.reachable()) {
             self.learn_connection(node, connected);
         }
     }
 
     /// Starts early elections in the groups that `lost` led, since its process has most likely ended.
     fn succeed(&mut self, lost: NodeId) {
-        let known = (self.leaderships(), self.replication.late.load_full());
+        let known = (self.leaderships(), self.replication.routes.late());
         for (group, (_, replica)) in &self.replicas {
             if let Some(leader) = self.hints.leader(*group).filter(|leader| leader.node == lost) {
                 self.proposals.spawn(replica.group.succeed(leader.replica, known.clone(), self.start.seed.timers));
@@ -107,7 +102,7 @@ impl Coordinator {
 
     /// How many data groups each reachable node leads.
     fn leaderships(&self) -> Arc<Leaderships> {
-        let topology = self.replication.topology.load();
+        let topology = self.replication.replicas.topology();
         let is_here = |node: &NodeId| !self.lost.contains_key(node) && !self.gone.contains(node);
         let mut leaderships: Leaderships =
             topology.nodes().keys().filter(|node| is_here(node)).map(|node| (*node, 0)).collect();
@@ -145,22 +140,23 @@ impl Coordinator {
     /// Called periodically to notice timeouts, which no event reports: nodes that stay away, and leaders without a
     /// quorum.
     pub(super) fn look_for_leaders(&mut self) {
-        let mut gone = self.replication.failed_nodes();
-        gone.retain(|node| !self.replication.connected.lock().values().any(|connected| connected.contains(node)));
+        let mut gone = self.replication.peers.failed_nodes();
+        gone.retain(|node| !self.replication.peers.is_reached_by_peer(*node));
         let changed = gone != self.gone;
         self.gone = gone;
-        let topology = self.replication.topology.load_full();
+        let topology = self.replication.replicas.topology();
         let leaderless = self.leaderless_now(&topology, &self.hints_for_routing(&topology));
-        if changed || !leaderless.iter().eq(self.leaderless.keys()) {
+        if changed || !leaderless.iter().eq(self.replication.routes.leaderless().keys()) {
             self.publish();
         }
         self.tell_leaderless(&topology);
     }
 
     fn tell_leaderless(&mut self, topology: &Topology) {
-        let (lost, back) = leaderless_news(&mut self.leaderless_told, &self.leaderless, Instant::now());
+        let (lost, back) =
+            leaderless_news(&mut self.leaderless_told, &self.replication.routes.leaderless(), Instant::now());
         if !lost.is_empty() {
-            let peers = self.replication.peers();
+            let peers = self.replication.peers.states();
             let away = peers.iter().filter(|peer| peer.connected_for.is_none());
             let away = away.filter_map(|peer| Some(topology.node(peer.node)?.address().to_string()));
             let away = away.collect::<Vec<_>>().join(", ");
@@ -183,7 +179,8 @@ impl Coordinator {
             // § Only this node can say that it leads. A peer's hint may name it for a leadership from before its
             // restart.
             false => {
-                let elsewhere = hints.leader(*group).is_some_and(|leader| leader.node != self.replication.node);
+                let elsewhere =
+                    hints.leader(*group).is_some_and(|leader| leader.node != self.replication.replicas.node());
                 elsewhere && hints.is_current(*group)
             }
         };
@@ -201,15 +198,15 @@ impl Coordinator {
     pub(super) fn learn_news(&mut self, from: NodeId, bytes: &[u8]) {
         match News::decode_with_postscript(bytes) {
             Ok((News { mut hints, space, level, wall, leaving, connected, late }, postscript)) => {
-                self.replication.transport.hear_ips(&postscript.ips);
-                hints.forget_dissolved(&self.replication.topology.load());
-                self.replication.space.learn(from, space);
-                self.replication.walls.learn(from, wall);
-                self.replication.levels.lock().insert(from, level);
-                self.learn_departure(from, leaving);
+                self.replication.peers.transport().hear_ips(&postscript.ips);
+                hints.forget_dissolved(&self.replication.replicas.topology());
+                self.replication.replicas.space().learn(from, space);
+                self.replication.replicas.walls().learn(from, wall);
+                self.replication.peers.note_level(from, level);
+                self.replication.routes.note_departure(from, leaving);
                 self.tell_time(from, &late);
-                self.learn_late(from, late);
-                self.replication.connected.lock().insert(from, connected.clone());
+                self.replication.routes.note_late(from, late);
+                self.replication.peers.note_links(from, connected.clone());
                 let lost = self.lost.len();
                 // A lost node that the peer still reaches is alive and cut off only from this node, so it keeps
                 // leading.
@@ -228,7 +225,7 @@ impl Coordinator {
     /// wall clocks, and its clients with it.
     fn tell_time(&mut self, peer: NodeId, late: &BTreeSet<GroupId>) {
         let (is_back, was_late) =
-            (!self.replication.connected.lock().contains_key(&peer), self.replication.late.load_full());
+            (self.replication.peers.read_links(|reports| !reports.contains_key(&peer)), self.replication.routes.late());
         for (group, (_, replica)) in &self.replicas {
             let can_lead_now = !late.contains(group) && (is_back || was_late.contains(&(peer, *group)));
             let own = &replica.group;
@@ -246,17 +243,15 @@ impl Coordinator {
     /// Finds and announces the *late* replicas on this node: those that have not yet applied what their log held at the
     /// previous call, or at their start. No leadership should be transferred to them.
     pub(super) fn look_for_late(&mut self) {
-        let topology = self.replication.topology.load_full();
-        let groups = topology.replicas_on(self.replication.node).map(|(group, _)| group);
+        let topology = self.replication.replicas.topology();
+        let groups = topology.replicas_on(self.replication.replicas.node()).map(|(group, _)| group);
         self.tell_late(groups.filter(|group| self.is_late(*group)).collect());
         self.replicas.values_mut().for_each(|(_, replica)| replica.held = replica.group.log.last_log_id());
     }
 
     /// Rechecks only the late replicas, and announces those that have caught up.
     pub(super) fn look_again(&self) {
-        let late = self.replication.late.load();
-        let own = late.iter().filter(|(node, _)| *node == self.replication.node).map(|(_, group)| *group);
-        self.tell_late(own.filter(|group| self.is_late(*group)).collect());
+        self.tell_late(self.replication.routes.late_here().into_iter().filter(|group| self.is_late(*group)).collect());
     }
 
     fn is_late(&self, group: GroupId) -> bool {
@@ -268,33 +263,8 @@ impl Coordinator {
     }
 
     fn tell_late(&self, late: BTreeSet<GroupId>) {
-        if self.learn_late(self.replication.node, late) {
-            self.replication.announce();
-        }
-    }
-
-    /// Records which replicas on `node` are late. Returns true if that changed anything.
-    fn learn_late(&self, node: NodeId, late: BTreeSet<GroupId>) -> bool {
-        let known = self.replication.late.load();
-        let changed = !known.iter().filter(|(other, _)| *other == node).map(|(_, group)| group).eq(&late);
-        if changed {
-            let others = known.iter().filter(|(other, _)| *other != node).copied();
-            let late_now = others.chain(late.into_iter().map(|group| (node, group))).collect();
-            self.replication.late.store(Arc::new(late_now));
-        }
-        changed
-    }
-
-    fn learn_departure(&self, node: NodeId, leaving: bool) {
-        let known = self.replication.leaving.load();
-        if known.contains(&node) != leaving {
-            let mut leaving_now = BTreeSet::clone(&known);
-            if leaving {
-                leaving_now.insert(node)
-            } else {
-                leaving_now.remove(&node)
-            };
-            self.replication.leaving.store(Arc::new(leaving_now));
+        if self.replication.routes.note_late(self.replication.replicas.node(), late) {
+            self.replication.peers.announce();
         }
     }
 
@@ -309,22 +279,17 @@ impl Coordinator {
 
     /// Makes the current knowledge visible to requests.
     pub(super) fn publish(&mut self) {
-        let topology = self.replication.topology.load_full();
-        let hints = self.hints_for_routing(&topology);
-        let (leaderless, now) = (self.leaderless_now(&topology, &hints), Instant::now());
-        let since = |group: GroupId| (group, self.leaderless.get(&group).copied().unwrap_or(now));
-        self.leaderless = leaderless.into_iter().map(since).collect();
-        self.replication.leaderless.store(Arc::new(self.leaderless.clone()));
-        let routes = RouteTable::new(&topology, &hints, self.replication.node, &self.leads);
-        self.replication
-            .served
-            .lock()
-            .extend(Slot::all().filter(|slot| self.leads.contains(&topology.group_of(*slot))));
-        self.replication.leaderships.store(self.leaderships());
-        self.replication.hints.store(Arc::new(self.hints.clone()));
-        self.replication.routes.store(Arc::new(routes));
-        self.replication.lost.store(Arc::new(self.lost.keys().copied().collect()));
-        self.replication.changes.send_modify(|count| *count += 1);
+        let topology = self.replication.replicas.topology();
+        let usable = self.hints_for_routing(&topology);
+        let leaders = Leaders {
+            known: &self.hints,
+            usable: &usable,
+            leads: &self.leads,
+            leaderless: self.leaderless_now(&topology, &usable),
+            lost: self.lost.keys().copied().collect(),
+            leaderships: self.leaderships(),
+        };
+        self.replication.routes.update(&topology, leaders);
     }
 }
 

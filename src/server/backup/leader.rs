@@ -67,7 +67,7 @@ impl HeldImage {
     pub async fn answer(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
         match step {
             Step::Take { group, wanted } => {
-                let image = shared.replication.group(group)?.take_image(wanted).await?;
+                let image = shared.replication.replicas.group(group)?.take_image(wanted).await?;
                 Some(Answer::Taken(self.image.insert(image).slots()))
             }
             Step::Survey { unwanted } => {

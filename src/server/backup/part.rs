@@ -34,10 +34,10 @@ impl Part {
     /// Has the group's leader take an image. `None` if no leader answers.
     pub async fn take(group: GroupId, wanted: SlotSet, shared: &Shared) -> Option<Self> {
         let replication = &shared.replication;
-        let holder = match replication.route_group(group) {
+        let holder = match replication.routes.route_group(group) {
             Route::Local(_) => Holder::Local(Box::default()),
             Route::Moved(_) => {
-                let channel = replication.open_channel(replication.leader_of_group(group)?)?;
+                let channel = replication.peers.open_channel(replication.routes.leader_of_group(group)?)?;
                 let no_client = Opening { id: 0, address: (Ipv4Addr::UNSPECIFIED, 0).into() };
                 channel.sender().send(seal(BytesMut::new(), &no_client));
                 channel.sender().send(Call::Backup.alone());

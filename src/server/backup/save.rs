@@ -36,12 +36,12 @@ pub fn background_save(args: &Args<'_>, shared: &Shared, reply: &mut Reply) {
 
 /// A snapshot is to the log what a rewrite is to Redis's append-only file. Replicas in memory have no log to shorten.
 pub fn background_rewrite(shared: &Shared, reply: &mut Reply) {
-    let groups = shared.replication.groups();
+    let groups = shared.replication.replicas.groups();
     if groups.iter().any(|group| group.owes_snapshot()) {
         return reply.error(&BackupError::RewriteInProgress.to_string());
     }
-    if shared.replication.topology().storage() == Storage::Disk {
-        if shared.replication.space().is_short() {
+    if shared.replication.replicas.topology().storage() == Storage::Disk {
+        if shared.replication.replicas.space().is_short() {
             return reply.error(&BackupError::NoSpaceForSnapshots.to_string());
         }
         groups.iter().for_each(|group| group.request_snapshot());
@@ -73,7 +73,9 @@ async fn write_file(path: &Path, shared: &Shared) -> Result<(), BackupError> {
     let error = loop {
         match backup.next_piece().await {
             // § The log needs the remaining space more than a backup does.
-            Ok(Some(_)) if shared.replication.space().is_short() => break failed(io::ErrorKind::StorageFull.into()),
+            Ok(Some(_)) if shared.replication.replicas.space().is_short() => {
+                break failed(io::ErrorKind::StorageFull.into());
+            }
             Ok(Some(piece)) => {
                 file = blocking(move || file.write_all(&piece).map(|()| file)).await.flatten().map_err(failed)?;
             }

@@ -89,11 +89,11 @@ pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
 }
 
 async fn record_backup(shared: &Shared) -> Result<(), BackupError> {
-    if shared.replication.newest_topology().level() < LAST_BACKUP_LEVEL {
+    if shared.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
         return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
     }
     let op = MetaOp::RecordBackup { at: Timestamp::wall_now() };
-    shared.replication.propose_anywhere(&op).await.map_err(BackupError::RecordUnknown)
+    shared.replication.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
 }
 
 /// § The permission for SYNC reveals keys, and must not reveal password hashes too.
@@ -109,8 +109,8 @@ async fn wanted_settings(shared: &Shared, session: &Session) -> Result<Option<(&
         return Err(BackupError::SettingsDenied);
     }
     // Waits for a change that this node has heard of but not yet applied.
-    shared.replication.users().await;
-    Ok(Some(settings_field(&shared.replication.newest_topology())))
+    shared.replication.settings.users().await;
+    Ok(Some(settings_field(&shared.replication.replicas.newest_topology())))
 }
 
 /// `None` if the client must not get a file.

@@ -52,7 +52,7 @@ impl<'a> Backup<'a> {
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
         let fields: Vec<_> = fields.into_iter().chain(settings).collect();
-        let libraries = shared.replication.libraries().await;
+        let libraries = shared.replication.settings.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());
         Ok(Self { shared, head, parts, checksum: Some(Checksum::default()) })
@@ -83,7 +83,7 @@ async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, 
     let (mut parts, mut retry) = (Vec::new(), Retry::new(shared));
     retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
     loop {
-        let topology = shared.replication.topology();
+        let topology = shared.replication.replicas.topology();
         let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect();
         let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, shared))).await;
         for part in taken.into_iter().flatten().filter(|part| !part.slots.is_empty()) {

@@ -51,7 +51,7 @@ impl RequestBatch {
                 deadline.exclude(began);
             }
             // Boxed: these are rare, and their state would be copied at every write.
-            Box::pin(backoff.pause(&mut pass.shared.replication.changes(), deadline.until(pass.shared))).await;
+            Box::pin(backoff.pause(&mut pass.shared.replication.routes.changes(), deadline.until(pass.shared))).await;
             Box::pin(self.route_again(&again, pass, deadline)).await;
             if !deadline.is_over(pass.shared) {
                 of_reads = *deadline;
@@ -81,7 +81,7 @@ impl RequestBatch {
         for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
             if std::mem::take(&mut load.needs_level) {
                 let give_up = Instant::now() + pass.shared.config.park_time_max();
-                pass.shared.replication.wait_for_level_rise(give_up).await;
+                pass.shared.replication.peers.wait_for_level_rise(give_up).await;
                 load.chunk = load.new_chunk();
             }
         }
@@ -175,9 +175,9 @@ impl RequestBatch {
         pass.session.refresh_permissions(pass.shared);
         // § All by the same routes; see `Pipeline::collect`.
         loop {
-            let version = pass.shared.replication.version();
+            let version = pass.shared.replication.routes.version();
             self.give_routes(again, pass, deadline).await;
-            if version == pass.shared.replication.version() {
+            if version == pass.shared.replication.routes.version() {
                 return;
             }
         }

@@ -46,9 +46,9 @@ impl RequestBatch {
     pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
         // § All by the same routes; see `Pipeline::collect`.
         loop {
-            let version = pass.shared.replication.version();
+            let version = pass.shared.replication.routes.version();
             self.collect_forwarded(pass);
-            if version == pass.shared.replication.version() {
+            if version == pass.shared.replication.routes.version() {
                 break;
             }
         }

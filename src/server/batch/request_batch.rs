@@ -351,7 +351,7 @@ impl RequestBatch {
         let drawn = (now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
         let local = steps[drawn..].iter().chain(&steps[..drawn]).filter(|step| matches!(step.task, Task::Keyed { .. }));
         if let Some(target) = local.filter_map(|step| step.task.target()).next() {
-            shared.replication.slot_requests().note(target.key_slot.slot(), steps.len());
+            shared.replication.routes.slot_requests().note(target.key_slot.slot(), steps.len());
         }
     }
 

@@ -122,7 +122,7 @@ impl BlockingCommand<'_, '_> {
         args: &Args<'_>,
     ) -> (Ending, Option<Interruption>) {
         let client = self.session.client.clone();
-        let (blocked, mut changes) = (client.block(), self.shared.replication.changes());
+        let (blocked, mut changes) = (client.block(), self.shared.replication.routes.changes());
         let interruption = loop {
             if self.output.send().is_err() {
                 break Interruption::Closed;

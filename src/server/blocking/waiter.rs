@@ -73,7 +73,7 @@ impl<'g> Waiter<'g> {
             Attempt::Done(Waited::Served(reply.take()))
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
-        shared.replication.slot_requests().note(target.key_slot.slot(), 1);
+        shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
         let mut waiting = group.begin_waiting_for(request.clone(), session.ticket, gone).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
             return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
@@ -92,7 +92,7 @@ impl<'g> Waiter<'g> {
         output: &mut Output<'_>,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
-        let group = shared.replication.topology().group_of(target.key_slot.slot());
+        let group = shared.replication.replicas.topology().group_of(target.key_slot.slot());
         let mut claim = Claim { group: target.code().map(|_| group), leader: node, departure: None };
         if claim.group.is_some() && shared.departures.is_in_use() {
             // A client that has gone does not wait, or many such clients would take one commit each.
@@ -131,9 +131,9 @@ impl<'g> Waiter<'g> {
     pub fn is_home(&self, shared: &Shared) -> bool {
         match &self.place {
             WaiterPlace::Here { group, leadership, .. } => {
-                matches!(shared.replication.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
+                matches!(shared.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
                     && group.leadership() == *leadership
-                    && shared.replication.is_led(group.id())
+                    && shared.replication.routes.is_led(group.id())
                     && (!self.is_joint || shared.has_single_group())
             }
             WaiterPlace::Remote(exchange, _) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), shared),

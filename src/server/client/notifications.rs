@@ -31,15 +31,15 @@ const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 /// Runs until aborted.
 pub async fn notify_clients(shared: Arc<Shared>) {
     let replication = &shared.replication;
-    let mut topologies = replication.newest_topologies();
-    let mut told = Told::new(replication.newest_topology());
+    let mut topologies = replication.replicas.newest_topologies();
+    let mut told = Told::new(replication.replicas.newest_topology());
     loop {
         if topologies.changed().await.is_err() {
             return;
         }
         // Or a job would end when somebody asks for it.
-        shared.migrations.follow(&replication.newest_topology(), Timestamp::wall_now());
-        for push in told.look(replication.newest_topology(), &replication.hints()) {
+        shared.migrations.follow(&replication.replicas.newest_topology(), Timestamp::wall_now());
+        for push in told.look(replication.replicas.newest_topology(), &replication.routes.hints()) {
             // Nobody may have asked for it.
             let _ = shared.notifications.send(push);
         }

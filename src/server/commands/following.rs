@@ -16,7 +16,7 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     // § A source's Sentinels remember the cluster as a replica after a migration is abandoned. They may name a new
     // primary when the link is down, but must not make the cluster follow again, or leave a source that works.
     if context.session.client.names().is_sentinel() {
-        let status = context.shared.replication.follow_status().await;
+        let status = context.shared.replication.settings.follow_status().await;
         if status.is_none_or(|status| status.link.state != LinkState::Connecting) {
             return WireError::FromSentinel.reply(context.reply);
         }
@@ -25,7 +25,7 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
         Err(error) => error.reply(context.reply),
         Ok(source) => {
             let change = source.map_or(FollowChange::End, FollowChange::Start);
-            match context.shared.replication.change_following(&change).await {
+            match context.shared.replication.settings.change_following(&change).await {
                 Ok(()) => context.reply.ok(),
                 Err(error) => context.reply.error(&format!("ERR {error}")),
             }

@@ -29,11 +29,11 @@ async fn led_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
     // A group that has no slots and is getting none has no keys to wait for.
-    let is_led = |group: GroupId| replication.group(group).is_some_and(|group| group.leads());
+    let is_led = |group: GroupId| replication.replicas.group(group).is_some_and(|group| group.leads());
     // Reads the topology again for each group, because waiting for the one before may have taken long.
-    let is_in_use = |group: GroupId| replication.topology().is_in_use(group) || is_led(group);
-    let topology = replication.topology();
-    let here = topology.replicas_on(replication.node()).map(|(group, _)| group);
+    let is_in_use = |group: GroupId| replication.replicas.topology().is_in_use(group) || is_led(group);
+    let topology = replication.replicas.topology();
+    let here = topology.replicas_on(replication.replicas.node()).map(|(group, _)| group);
     for group in here.filter(|group| is_in_use(*group)) {
         led.extend(led_until(group, shared, deadline).await?);
     }
@@ -69,9 +69,9 @@ where
 
 /// The group if this node leads it, once it has a leader and none of its slots waits for a move's outcome.
 async fn led_until(id: GroupId, shared: &Shared, deadline: &mut Deadline) -> Result<Option<Arc<Group>>, WireError> {
-    let mut changes = shared.replication.changes();
+    let mut changes = shared.replication.routes.changes();
     loop {
-        match shared.replication.route_group(id) {
+        match shared.replication.routes.route_group(id) {
             Route::Local(group) if group.slot_version().is_some() => return Ok(Some(group)),
             // `Down` means that the group was dissolved, so it has no keys.
             Route::Moved(_) | Route::Down => return Ok(None),

@@ -15,7 +15,7 @@ const LOADS_AT_ONCE: usize = 64;
 
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
-    let (mut questions, mut loads) = (shared.replication.server_questions(), JoinSet::new());
+    let (mut questions, mut loads) = (shared.replication.peers.server_questions(), JoinSet::new());
     let (flushes, scripts) = (&shared.script_flushes, &shared.scripts);
     while let Some(asked) = questions.recv().await {
         let Ok(question) = postcard::from_bytes(&asked.body) else { continue };

@@ -69,7 +69,7 @@ pub struct ScriptStart {
 
 /// The nodes that a command covers besides this one. In cluster mode there are none, since clients ask each node.
 pub fn peers(shared: &Shared) -> Vec<NodeId> {
-    if shared.config.cluster_enabled { Vec::new() } else { shared.replication.responsive_peers() }
+    if shared.config.cluster_enabled { Vec::new() } else { shared.replication.peers.responsive_peers() }
 }
 
 pub async fn ask<T: DeserializeOwned>(shared: &Shared, node: NodeId, question: &Question) -> Option<T> {
@@ -82,10 +82,10 @@ pub async fn ask_within<T: DeserializeOwned>(
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
-    if question.level() > shared.replication.topology().level() {
+    if question.level() > shared.replication.replicas.topology().level() {
         return None;
     }
-    postcard::from_bytes(&shared.replication.ask_server(node, &encode(question), wait_max).await?).ok()
+    postcard::from_bytes(&shared.replication.peers.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 
 /// The answers of those [`peers`] that give one.

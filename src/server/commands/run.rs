@@ -67,7 +67,7 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
 
 /// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
 pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    if context.shared.replication.is_proxy()
+    if context.shared.replication.replicas.is_proxy()
         && let Some(refusal) = proxy::refusal(command, args)
     {
         context.reply.error(refusal);
@@ -119,7 +119,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(_) => {
-            await_earlier_messages(context.shared.replication.node(), context.shared, context.session).await;
+            await_earlier_messages(context.shared.replication.replicas.node(), context.shared, context.session).await;
             run(command, args, context);
         }
         NodeCommand::Ping

@@ -57,7 +57,9 @@ pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
         Ok(request) => request,
         Err(error) => return error.reply(context.reply),
     };
-    if request.durability == Durability::Synced && context.shared.replication.topology().storage() == Storage::Memory {
+    if request.durability == Durability::Synced
+        && context.shared.replication.replicas.topology().storage() == Storage::Memory
+    {
         if request.wanted.local > 0 {
             return WireError::WaitAofWithoutLog.reply(context.reply);
         }
@@ -133,12 +135,14 @@ async fn wait_for(request: &Request, shared: &Arc<Shared>, session: &mut Session
 }
 
 fn groups_of(session: &Session, shared: &Shared) -> Vec<GroupId> {
-    let topology = shared.replication.topology();
+    let topology = shared.replication.replicas.topology();
     // The keys of a group that was dissolved have moved to other groups.
     let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
     let written: Vec<GroupId> = written.collect();
     match shared.config.cluster_enabled {
-        true if session.written.is_empty() => shared.replication.led_groups().iter().map(|group| group.id()).collect(),
+        true if session.written.is_empty() => {
+            shared.replication.replicas.led_groups().iter().map(|group| group.id()).collect()
+        }
         false if written.is_empty() => topology.groups_in_use().collect(),
         true | false => written,
     }
@@ -152,16 +156,16 @@ impl Copies {
 
 impl Watched {
     async fn look_here(&mut self, durability: Durability, shared: &Shared) {
-        let Some(group) = shared.replication.group(self.group).filter(|_| !self.is_final) else {
+        let Some(group) = shared.replication.replicas.group(self.group).filter(|_| !self.is_final) else {
             self.is_final = true;
             return;
         };
-        match progress_of(shared, &group, self.index, durability).await {
+        match progress_of(&group, self.index, durability).await {
             Ok(progress) => self.note(progress),
             Err(_) => {
                 self.is_final = true;
                 if durability == Durability::Acknowledged {
-                    self.copies.replicas = count_implied_by_quorum(&shared.replication.membership(&group));
+                    self.copies.replicas = count_implied_by_quorum(&group.membership());
                 }
             }
         }

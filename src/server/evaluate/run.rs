@@ -310,7 +310,9 @@ impl Running<'_, '_> {
             return Err(Interruption::Refused(TransactionError::TooLarge.into()));
         }
         // § The writes are logged as one entry, so they must fit the disk together.
-        if bytes > 0 && !self.caller.shared.replication.space().fits((evaluation.logged_bytes() + bytes) as u64) {
+        if bytes > 0
+            && !self.caller.shared.replication.replicas.space().fits((evaluation.logged_bytes() + bytes) as u64)
+        {
             return Err(Interruption::Refused(WireError::DiskFull));
         }
         // § Nothing of the request is logged, so no replica has to hold what it would have made.

@@ -77,5 +77,5 @@ fn lacks_replicas(group: &Group, shared: &Shared) -> bool {
 
 /// A write that could not be logged.
 fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
-    is_write(row) && (group.refuses_writes() || !shared.replication.space().fits(argument_bytes(args) as u64))
+    is_write(row) && (group.refuses_writes() || !shared.replication.replicas.space().fits(argument_bytes(args) as u64))
 }

@@ -83,17 +83,17 @@ impl Deadline {
 
 /// The route of a forwarded request. It is parked only behind long work on this node, which its origin cannot see.
 pub async fn route_after_long_work(key_slot: KeySlot, shared: &Shared) -> Route {
-    let group = || shared.replication.topology().group_of(key_slot.slot());
-    after_long_work(|| shared.replication.route(key_slot), group, shared).await
+    let group = || shared.replication.replicas.topology().group_of(key_slot.slot());
+    after_long_work(|| shared.replication.routes.route(key_slot), group, shared).await
 }
 
 /// The same for a question to a whole group.
 pub async fn route_group_after_long_work(group: GroupId, shared: &Shared) -> Route {
-    after_long_work(|| shared.replication.route_group(group), || group, shared).await
+    after_long_work(|| shared.replication.routes.route_group(group), || group, shared).await
 }
 
 async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId, shared: &Shared) -> Route {
-    let mut changes = shared.replication.changes();
+    let mut changes = shared.replication.routes.changes();
     loop {
         let route = route();
         if matches!(route, Route::Local(_)) || !is_at_long_work(group(), shared) {
@@ -104,5 +104,5 @@ async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId,
 }
 
 fn is_at_long_work(group: GroupId, shared: &Shared) -> bool {
-    shared.replication.group(group).is_some_and(|group| group.is_at_long_work())
+    shared.replication.replicas.group(group).is_some_and(|group| group.is_at_long_work())
 }

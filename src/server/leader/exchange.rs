@@ -62,7 +62,7 @@ impl Exchange {
         let mut exchange = Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false };
         if let Purpose::Write(group) = purpose {
             exchange.issued = shared.tickets.issue(group, node);
-            if exchange.issued.is_none() && shared.replication.topology().level() >= TICKET_LEVEL {
+            if exchange.issued.is_none() && shared.replication.replicas.topology().level() >= TICKET_LEVEL {
                 Box::pin(exchange.fetch_ticket(group, shared)).await?;
             }
         }
@@ -152,7 +152,7 @@ impl Exchange {
     async fn await_former_leader(&mut self, shared: &Shared) -> Result<(), Option<Finding>> {
         let (node, ticket, client) = (self.line.node, self.ticket(), self.line.client.clone());
         let is_write = matches!(self.purpose, Purpose::Write(_));
-        let silence = async { while is_write && shared.replication.is_responsive(node).await {} };
+        let silence = async { while is_write && shared.replication.peers.is_responsive(node).await {} };
         tokio::select! {
             biased;
             arrival = self.line.arrival() => arrival.ok_or(None),

@@ -35,7 +35,7 @@ pub async fn inquire(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) 
 /// The answer of this node's replica.
 pub async fn inquire_here(ticket: CallTicket, shared: &Shared) -> Finding {
     route_group_after_long_work(ticket.group, shared).await;
-    match shared.replication.group(ticket.group) {
+    match shared.replication.replicas.group(ticket.group) {
         Some(group) => group.inquire(&ticket).await,
         None => Finding::Undecided,
     }
@@ -55,14 +55,14 @@ async fn ask_leaders(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) 
     retry.deadline = Deadline::after(OUTCOME_WAIT_MAX.max(shared.config.park_time_max()));
     loop {
         retry.begin_attempt();
-        let found = match shared.replication.leader_of_group(group) {
+        let found = match shared.replication.routes.leader_of_group(group) {
             Some(leader) => tokio::select! {
                 biased;
                 found = ask(leader, ticket, shared, client) => found,
                 () = Subject::all_left([Subject::Group(group)].into_iter(), leader, shared) => Finding::Undecided,
             },
             // The group was dissolved, or has lost its data.
-            None if matches!(shared.replication.route_group(group), Route::Down) => Finding::Unknown,
+            None if matches!(shared.replication.routes.route_group(group), Route::Down) => Finding::Unknown,
             None => inquire_here(ticket, shared).await,
         };
         if found != Finding::Undecided || retry.pause().await.is_err() {
@@ -73,7 +73,7 @@ async fn ask_leaders(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) 
 
 /// The first exact finding.
 async fn ask_replicas(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Option<Finding> {
-    let topology = shared.replication.topology();
+    let topology = shared.replication.replicas.topology();
     let (info, mut asking) = (topology.group(ticket.group)?, FuturesUnordered::new());
     for &node in info.replicas.values().chain(info.departing.values()) {
         asking.push(async move {
@@ -95,7 +95,7 @@ async fn ask_replicas(ticket: CallTicket, shared: &Shared, client: &Arc<Client>)
 
 /// A node that cannot be reached counts as undecided.
 async fn ask(node: NodeId, ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Finding {
-    if node == shared.replication.node() {
+    if node == shared.replication.replicas.node() {
         return inquire_here(ticket, shared).await;
     }
     let asking = async {

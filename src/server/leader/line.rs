@@ -40,7 +40,7 @@ impl Line {
 
     /// `None` if there is no connection to `node`.
     pub fn open(node: NodeId, shared: &Shared, client: &Arc<Client>) -> Option<Self> {
-        let channel = shared.replication.open_channel(node)?;
+        let channel = shared.replication.peers.open_channel(node)?;
         channel.sender().send(seal(BytesMut::new(), &Opening { id: client.id, address: client.addr }));
         Some(Self::new(node, channel, client))
     }

@@ -20,7 +20,7 @@ impl Session {
         let is_for_follower = self.is_offered_followers(shared)
             && row.has(Flag::Readonly)
             && self.tracking.is_none()
-            && shared.replication.follower_of(key_slot).is_some();
+            && shared.replication.routes.follower_of(key_slot).is_some();
         if is_for_follower { Detour::Forward } else { Detour::of_client(&self.client, shared) }
     }
 

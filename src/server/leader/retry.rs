@@ -28,7 +28,7 @@ pub struct Backoff(Duration);
 
 impl<'a> Retry<'a> {
     pub fn new(shared: &'a Shared) -> Self {
-        let changes = shared.replication.changes();
+        let changes = shared.replication.routes.changes();
         Self { shared, deadline: Deadline::default(), backoff: Backoff::MIN, changes, attempt_began: None }
     }
 

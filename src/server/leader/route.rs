@@ -48,8 +48,12 @@ impl Subject {
     /// Whether a node other than `leader` is known to lead by now.
     pub fn has_left(self, leader: NodeId, shared: &Shared) -> bool {
         let (route, known) = match self {
-            Self::KeySlot(key_slot) => (shared.replication.route(key_slot), shared.replication.leader_of(key_slot)),
-            Self::Group(group) => (shared.replication.route_group(group), shared.replication.leader_of_group(group)),
+            Self::KeySlot(key_slot) => {
+                (shared.replication.routes.route(key_slot), shared.replication.routes.leader_of(key_slot))
+            }
+            Self::Group(group) => {
+                (shared.replication.routes.route_group(group), shared.replication.routes.leader_of_group(group))
+            }
         };
         match route {
             Route::Local(_) | Route::Down => true,
@@ -59,7 +63,7 @@ impl Subject {
 
     /// Waits until all subjects have left `leader`.
     pub async fn all_left(subjects: impl Iterator<Item = Self> + Clone, leader: NodeId, shared: &Shared) {
-        let mut changes = shared.replication.changes();
+        let mut changes = shared.replication.routes.changes();
         while !subjects.clone().all(|subject| subject.has_left(leader, shared))
             || planted::is(Bug::SilentLeaderIsAwaited)
         {
@@ -85,7 +89,7 @@ pub async fn find_leader(
     deadline: &mut Deadline,
 ) -> Result<Leader, WireError> {
     // Subscribed before the route is looked at, so no change in between is missed.
-    let mut changes = shared.replication.changes();
+    let mut changes = shared.replication.routes.changes();
     let mut parked = None;
     let found = loop {
         if let Some(found) = leader_now(subject, detour, &shared.replication) {
@@ -93,7 +97,7 @@ pub async fn find_leader(
         }
         let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
         let group = match subject {
-            Subject::KeySlot(key_slot) => shared.replication.topology().group_of(key_slot.slot()),
+            Subject::KeySlot(key_slot) => shared.replication.replicas.topology().group_of(key_slot.slot()),
             Subject::Group(group) => group,
         };
         let change = Box::pin(deadline.await_change(group, &mut changes, shared));
@@ -117,14 +121,14 @@ pub async fn find_leader(
 /// `None` if the request has to wait.
 pub fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -> Option<Result<Leader, WireError>> {
     let route = match subject {
-        Subject::KeySlot(key_slot) => replication.route(key_slot),
-        Subject::Group(group) => replication.route_group(group),
+        Subject::KeySlot(key_slot) => replication.routes.route(key_slot),
+        Subject::Group(group) => replication.routes.route_group(group),
     };
     Some(match (route, subject) {
         (Route::Local(group), _) => Ok(Leader::Local(group)),
         (Route::Moved(to), Subject::KeySlot(key_slot)) if detour == Detour::Redirect => Err(moved(key_slot, &to)),
-        (Route::Moved(_), Subject::KeySlot(key_slot)) => Ok(Leader::Remote(replication.leader_of(key_slot)?)),
-        (Route::Moved(_), Subject::Group(group)) => Ok(Leader::Remote(replication.leader_of_group(group)?)),
+        (Route::Moved(_), Subject::KeySlot(key_slot)) => Ok(Leader::Remote(replication.routes.leader_of(key_slot)?)),
+        (Route::Moved(_), Subject::Group(group)) => Ok(Leader::Remote(replication.routes.leader_of_group(group)?)),
         (Route::Down, _) => Err(WireError::ClusterDown),
         (Route::Park, _) => return None,
     })

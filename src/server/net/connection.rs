@@ -257,7 +257,8 @@ impl Connection<'_> {
             if self.reservation.is_none() {
                 let _served = client.account.enter(Activity::Served);
                 let reservation = shared.large_requests.reserve(announced).await;
-                self.lacks_memory = announced >= CHECKED_BYTES_MIN && !shared.replication.can_buffer(announced).await;
+                self.lacks_memory =
+                    announced >= CHECKED_BYTES_MIN && !shared.replication.replicas.can_buffer(announced).await;
                 self.reservation = Some(reservation);
             }
             if self.lacks_memory {

@@ -51,7 +51,7 @@ pub async fn answer_for_group(
         Some(Question::Slots(slots, Task::Command)) => {
             outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
         }
-        Some(Question::Progress(index, durability)) => outcome_of(progress_of(shared, group, index, durability).await),
+        Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {
             // The round trip shares its lane with the messages, and so follows them.
             shared.tell_peers().await;
@@ -105,7 +105,7 @@ async fn flush(
     }
     let mut chunk = group.new_chunk(session.protocol);
     if chunk.push_flush_slots(&slots, database).is_err() {
-        shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+        shared.replication.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
         chunk = group.new_chunk(session.protocol);
         chunk.push_flush_slots(&slots, database)?;
     }

@@ -56,7 +56,8 @@ pub async fn ask_each(
     session.last_forwarded = None;
     let mut lanes = BTreeMap::<Lane, Vec<_>>::new();
     for (group, words) in questions {
-        let node = shared.replication.leader_of_group(group).filter(|node| *node != shared.replication.node());
+        let node =
+            shared.replication.routes.leader_of_group(group).filter(|node| *node != shared.replication.replicas.node());
         lanes.entry(node.map_or(Lane::Group(group), Lane::Node)).or_default().push((group, words));
     }
     let asking = lanes.into_iter().map(|(lane, questions)| {

@@ -21,11 +21,11 @@ const DIGEST_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The caller adds those of the local replicas, so that comparing two nodes still compares their own copies. Each of
 /// those is given time to apply what its leader has; one that has no leader counts as it is.
 pub async fn digest_elsewhere(shared: &Arc<Shared>, session: &mut Session) -> Result<u64, WireError> {
-    let (topology, wait, mut sum) = (shared.replication.topology(), shared.config.park_time_max(), 0u64);
+    let (topology, wait, mut sum) = (shared.replication.replicas.topology(), shared.config.park_time_max(), 0u64);
     for id in topology.groups_in_use() {
         let question = Question::Progress(None, Durability::Acknowledged);
         let progress: Option<Progress> = ask_once(shared, session, id, question, wait).await;
-        if let Some(group) = shared.replication.group(id) {
+        if let Some(group) = shared.replication.replicas.group(id) {
             let give_up = Instant::now() + wait;
             while progress.is_some_and(|progress| group.applied_index() < progress.index) && Instant::now() < give_up {
                 tokio::time::sleep(APPLIED_POLL).await;

@@ -120,7 +120,7 @@ async fn gather<T: DeserializeOwned>(
 }
 
 fn by_group(slots: &SlotSet, shared: &Shared) -> BTreeMap<GroupId, SlotSet> {
-    let (topology, mut groups) = (shared.replication.topology(), BTreeMap::<GroupId, SlotSet>::new());
+    let (topology, mut groups) = (shared.replication.replicas.topology(), BTreeMap::<GroupId, SlotSet>::new());
     slots.iter().for_each(|slot| groups.entry(topology.group_of(slot)).or_default().insert(slot));
     groups
 }

@@ -120,7 +120,7 @@ pub(super) async fn run_command(
     if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, shared) {
         return Err(error.into());
     }
-    shared.replication.slot_requests().note(key_slot.slot(), 1);
+    shared.replication.routes.slot_requests().note(key_slot.slot(), 1);
     let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
     let reply = if matches!(row.run, Run::Read(_)) {
         read(shared, session, group, target, &args).await?
@@ -148,7 +148,7 @@ async fn plan_write(
     };
     match plan() {
         Err(WireError::FeatureLevel { .. }) => {
-            shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+            shared.replication.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
             plan()
         }
         planned => planned,

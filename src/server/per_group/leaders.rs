@@ -17,8 +17,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
 pub async fn awaited_keys_elsewhere(shared: &Arc<Shared>, session: &mut Session) -> (usize, usize) {
-    let (topology, mut sums) = (shared.replication.topology(), (0, 0));
-    for group in topology.groups_in_use().filter(|group| shared.replication.leader_of_group(*group).is_some()) {
+    let (topology, mut sums) = (shared.replication.replicas.topology(), (0, 0));
+    for group in topology.groups_in_use().filter(|group| shared.replication.routes.leader_of_group(*group).is_some()) {
         let counts: Option<(usize, usize)> = ask_once(shared, session, group, Question::AwaitedKeys, WAIT_MAX).await;
         let (all, needed) = counts.unwrap_or_default();
         sums = (sums.0 + all, sums.1 + needed);
@@ -39,20 +39,22 @@ pub async fn is_full_elsewhere(
         return false;
     }
     let Ok(target) = target_of(row, args, shared) else { return false };
-    let (group, bytes) = (replication.topology().group_of(target.key_slot.slot()), || command::needed_bytes(row, args));
-    let seems_full = replication.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
+    let (group, bytes) =
+        (replication.replicas.topology().group_of(target.key_slot.slot()), || command::needed_bytes(row, args));
+    let seems_full =
+        replication.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
     seems_full && ask_once(shared, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
 }
 
 /// § To be called before `publisher`, which is this node or a leader, may publish for the connection. Only one node's
 /// messages stay in order on their way, so those that other nodes have published for the connection must arrive first.
 pub async fn await_earlier_messages(publisher: NodeId, shared: &Arc<Shared>, session: &mut Session) {
-    let is_here = publisher == shared.replication.node();
+    let is_here = publisher == shared.replication.replicas.node();
     if !is_here && std::mem::take(&mut session.has_published_here) {
         // The round trip shares its lane with the messages, and so follows them.
         shared.tell_peers().await;
     }
-    let is_elsewhere = |group: &mut GroupId| shared.replication.leader_of_group(*group) != Some(publisher);
+    let is_elsewhere = |group: &mut GroupId| shared.replication.routes.leader_of_group(*group) != Some(publisher);
     for group in session.publishers.extract_if(.., |group| is_here || is_elsewhere(group)).collect::<Vec<_>>() {
         // The leader makes the same round trip before it answers.
         ask_once::<()>(shared, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
@@ -61,5 +63,5 @@ pub async fn await_earlier_messages(publisher: NodeId, shared: &Arc<Shared>, ses
 
 /// Whether [`await_earlier_messages`] may have anything to wait for.
 pub fn has_earlier_messages(publisher: NodeId, shared: &Shared, session: &Session) -> bool {
-    !session.publishers.is_empty() || (session.has_published_here && publisher != shared.replication.node())
+    !session.publishers.is_empty() || (session.has_published_here && publisher != shared.replication.replicas.node())
 }

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::ReplicaId;
 use crate::raft::{Group, MembershipStatus, NoLeader};
-use crate::server::state::Shared;
 
 /// When a replica counts as holding an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,12 +24,7 @@ pub struct Progress {
 }
 
 /// Without an `index`, chooses one that covers every write acknowledged so far.
-pub async fn progress_of(
-    shared: &Shared,
-    group: &Group,
-    index: Option<u64>,
-    durability: Durability,
-) -> Result<Progress, NoLeader> {
+pub async fn progress_of(group: &Group, index: Option<u64>, durability: Durability) -> Result<Progress, NoLeader> {
     if !group.leads() {
         return Err(NoLeader);
     }
@@ -45,7 +39,7 @@ pub async fn progress_of(
             group.applied_index()
         }
     };
-    Ok(progress_in(&shared.replication.membership(group), group.replica(), index))
+    Ok(progress_in(&group.membership(), group.replica(), index))
 }
 
 fn progress_in(status: &MembershipStatus, leader: ReplicaId, index: u64) -> Progress {

@@ -81,7 +81,7 @@ impl Pipeline<'_, '_> {
     fn may_mix(&self) -> bool {
         self.may_share_a_run()
             && !self.shared.monitors.is_in_use()
-            && self.shared.replication.topology().level() >= MIXED_LEVEL
+            && self.shared.replication.replicas.topology().level() >= MIXED_LEVEL
     }
 
     /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.
@@ -268,7 +268,7 @@ impl Pipeline<'_, '_> {
             offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         }
         if !answer.messages.is_empty() {
-            Box::pin(await_earlier_messages(self.shared.replication.node(), self.shared, self.session)).await;
+            Box::pin(await_earlier_messages(self.shared.replication.replicas.node(), self.shared, self.session)).await;
             self.session.has_published_here = true;
         }
         answer.messages.iter().for_each(|message| message.publish(self.shared));

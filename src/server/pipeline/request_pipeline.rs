@@ -140,9 +140,9 @@ impl Pipeline<'_, '_> {
     /// this node, a later command could go to the new group while the old group refuses an earlier command.
     fn collect(&mut self, from: usize) -> (Stop, usize) {
         loop {
-            let version = self.shared.replication.version();
+            let version = self.shared.replication.routes.version();
             let collected = self.collect_once(from);
-            if version == self.shared.replication.version() {
+            if version == self.shared.replication.routes.version() {
                 return collected;
             }
         }

@@ -99,9 +99,9 @@ impl<'a> Rounds<'a> {
         session.refresh_permissions(shared);
         waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
         let calls = loop {
-            let version = shared.replication.version();
+            let version = shared.replication.routes.version();
             let calls = self.divide(waiting, session);
-            if version == shared.replication.version() {
+            if version == shared.replication.routes.version() {
                 break calls;
             }
         };
@@ -134,7 +134,7 @@ impl<'a> Rounds<'a> {
 
     /// Divides the open requests into calls, up to the first that cannot be sent now.
     fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
-        let (shared, topology) = (self.shared, self.shared.replication.topology());
+        let (shared, topology) = (self.shared, self.shared.replication.replicas.topology());
         let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
         let has_single_group = shared.has_single_group();
         // Nothing so far is to be done outside the first call.
@@ -201,7 +201,7 @@ impl<'a> Rounds<'a> {
     ) -> Result<(), UnknownOutcome> {
         let shared = self.shared;
         if let Some(Call { leader, series, .. }) = calls.first() {
-            let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.node() };
+            let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.replicas.node() };
             if has_earlier_messages(publisher, shared, session) && series.may_publish() {
                 Box::pin(await_earlier_messages(publisher, shared, session)).await;
             }

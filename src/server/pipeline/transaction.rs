@@ -102,7 +102,7 @@ impl Pipeline<'_, '_> {
         // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later
         // ones.
         if let needed @ 3.. = row.docs.level()
-            && let current = self.shared.replication.topology().level()
+            && let current = self.shared.replication.replicas.topology().level()
             && current < needed
         {
             return Err(WireError::FeatureLevel { needed, current });
@@ -111,7 +111,7 @@ impl Pipeline<'_, '_> {
         let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));
         match target_of(row, args, self.shared) {
             _ if is_channel && !self.shared.config.cluster_enabled => (),
-            Ok(target) => match self.shared.replication.route(target.key_slot) {
+            Ok(target) => match self.shared.replication.routes.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {
                     self.session.note_redirect();

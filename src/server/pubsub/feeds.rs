@@ -89,7 +89,7 @@ impl Feeds {
             }
             let ticket = if feed.cursor.is_some() { 0 } else { self.ticket };
             let probe = Probe { ticket, sent_us: now_us, interests };
-            if shared.replication.is_relayed(*node)
+            if shared.replication.peers.is_relayed(*node)
                 && items.is_empty()
                 && outbox.for_all.is_empty()
                 && feed.can_skip(probe, peer.echoed_us)
@@ -117,7 +117,7 @@ impl Feeds {
         if header.kind == RecordKind::Refusal || header.number != feed.report_count + 1 {
             tracing::info!(peer = %from, "records of a feed were lost: opening a new feed");
             peer.feed = None;
-            return self.send_updates(&shared.replication.reachable_with_proxies());
+            return self.send_updates(&shared.replication.peers.reachable_with_proxies());
         }
         let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
         for item in items {
@@ -160,7 +160,7 @@ impl Feeds {
 
     /// § A leader that is paused reports nothing, not even that its lease has ended.
     fn follow_leaders(&mut self) {
-        let (hints, topology) = (self.shared.replication.hints(), self.shared.replication.topology());
+        let (hints, topology) = (self.shared.replication.routes.hints(), self.shared.replication.replicas.topology());
         let leaders = topology.groups().keys().filter_map(|group| Some((*group, hints.leader(*group)?))).collect();
         if self.leaders != leaders {
             self.leaders = leaders;
@@ -174,7 +174,7 @@ impl Feeds {
             shared.relay.targets.lock().retain(|_, node| *node != lost);
             shared.tracker.break_redirects(lost, None);
         }
-        for node in reachable.iter().filter(|node| **node != shared.replication.node()) {
+        for node in reachable.iter().filter(|node| **node != shared.replication.replicas.node()) {
             self.peers.entry(*node).or_insert(Peer { echoed_us: now_us, feed: None }).feed.get_or_insert_with(|| {
                 // § Redirected invalidations may have been lost with the last feed.
                 shared.tracker.invalidate_redirected_to(*node);

@@ -51,12 +51,14 @@ pub fn publish_as(
     shared.pubsub.metrics.messages_published.increment(1);
     let length = (channel.len() as u32).to_le_bytes();
     match kind {
-        ChannelKind::Plain => shared.replication.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true),
+        ChannelKind::Plain => {
+            shared.replication.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
+        }
         ChannelKind::Shard => {
             let nodes = ReplicaNodes::of(KeySlot::of_key(channel), shared);
             let plain_nodes = shared.remote_listeners.origins();
             let is_for = |node| !shared.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
-            shared.replication.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
+            shared.replication.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
         }
     }
     Ok(count + shared.remote_listeners.sum(|counts| counts.receiver_count(kind, channel)))

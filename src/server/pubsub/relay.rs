@@ -16,14 +16,14 @@ const BURST_BYTES: usize = 16 << 10;
 /// Runs until aborted.
 pub async fn relay_messages(shared: Arc<Shared>) {
     let (mut feeds, mut burst) = (Feeds::new(shared.clone()), Burst::default());
-    let mut changes = shared.replication.changes();
+    let mut changes = shared.replication.routes.changes();
     let mut tick = tokio::time::interval_at(Instant::now() + until_tick(Relay::INTERVAL), Relay::INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::task::consume_budget().await;
         // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.
         let is_sweep_due = tokio::select! {
-            records = shared.replication.published() => {
+            records = shared.replication.peers.published() => {
                 receive(&records, &mut feeds, &mut burst, &shared).await;
                 continue;
             }
@@ -31,7 +31,7 @@ pub async fn relay_messages(shared: Arc<Shared>) {
             Ok(()) = changes.changed() => true,
             _ = tick.tick() => true,
         };
-        let reachable = shared.replication.reachable_with_proxies();
+        let reachable = shared.replication.peers.reachable_with_proxies();
         if is_sweep_due {
             shared.remote_listeners.sweep(&reachable, &shared);
         }
@@ -42,7 +42,7 @@ pub async fn relay_messages(shared: Arc<Shared>) {
 }
 
 async fn receive(records: &Records, feeds: &mut Feeds, burst: &mut Burst, shared: &Shared) {
-    for (id, body) in records.bodies().filter_map(|body| shared.replication.open_record(body)).map(split_id) {
+    for (id, body) in records.bodies().filter_map(|body| shared.replication.peers.open_record(body)).map(split_id) {
         if let Some((kind, channel, message)) = decode(body) {
             if shared.seen_messages.admit(id) {
                 shared.pubsub.deliver_or_drop(kind, channel, message);

@@ -39,8 +39,8 @@ pub struct ReplicaNodes {
 
 impl ReplicaNodes {
     pub fn of(key_slot: KeySlot, shared: &Shared) -> Self {
-        let topology = shared.replication.topology();
-        let serving = match shared.replication.route(key_slot) {
+        let topology = shared.replication.replicas.topology();
+        let serving = match shared.replication.routes.route(key_slot) {
             Route::Local(group) => Some(group.id()),
             Route::Moved(_) | Route::Park | Route::Down => None,
         };
@@ -71,10 +71,10 @@ pub fn route_shard_command(
     };
     let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
         || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
-    if is_for_replicas && ReplicaNodes::of(key_slot, shared).contains(shared.replication.node()) {
+    if is_for_replicas && ReplicaNodes::of(key_slot, shared).contains(shared.replication.replicas.node()) {
         return ShardRoute::Here;
     }
-    match shared.replication.route(key_slot) {
+    match shared.replication.routes.route(key_slot) {
         Route::Local(_) => ShardRoute::Here,
         Route::Moved(address) => ShardRoute::Refused(moved(key_slot, &address)),
         Route::Park => ShardRoute::Park(key_slot),
@@ -87,10 +87,10 @@ pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
     if !shared.config.cluster_enabled {
         return std::future::pending().await;
     }
-    let mut changes = shared.replication.changes();
+    let mut changes = shared.replication.routes.changes();
     while !matches!(tokio::time::timeout(until_tick(CHECK_INTERVAL), changes.changed()).await, Ok(Err(_))) {
         for slot in shared.pubsub.subscribed_slots() {
-            if !ReplicaNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.node()) {
+            if !ReplicaNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.replicas.node()) {
                 shared.pubsub.unsubscribe_slot(slot);
                 tokio::task::yield_now().await;
             }

@@ -24,21 +24,21 @@ pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl 
     };
     let mut retired = std::pin::pin!(async {
         stop.await;
-        let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.retire_channels()).await;
+        let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.peers.retire_channels()).await;
     });
     loop {
         tokio::select! {
             biased;
             () = &mut retired => break,
             Some(_) = sessions.join_next() => (),
-            channel = replication.accept_channel() => start(channel, &mut sessions),
+            channel = replication.peers.accept_channel() => start(channel, &mut sessions),
         }
     }
-    while let Some(channel) = tokio::task::unconstrained(replication.accept_channel()).now_or_never() {
+    while let Some(channel) = tokio::task::unconstrained(replication.peers.accept_channel()).now_or_never() {
         start(channel, &mut sessions);
     }
     let _ = tokio::time::timeout(STEP_WAIT_MAX, async { while sessions.join_next().await.is_some() {} }).await;
     sessions.shutdown().await;
     // The second confirmation means that the responses have arrived.
-    let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.retire_channels()).await;
+    let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.peers.retire_channels()).await;
 }

@@ -161,7 +161,8 @@ impl RemoteSession<'_> {
 
     fn respond(&self, (data, response): Responded) {
         let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
-        let floor = self.session.ticket.and_then(|ticket| self.shared.replication.group(ticket.group)?.floor());
+        let floor =
+            self.session.ticket.and_then(|ticket| self.shared.replication.replicas.group(ticket.group)?.floor());
         let message = self.channel.carries(response.level()).then(|| seal_extended(data, &(response, mark), floor));
         let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         // An origin that is gone needs no response.
@@ -204,7 +205,7 @@ impl RemoteSession<'_> {
             Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, shared).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
-                    let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.replication.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
+                    let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.replication.routes.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
                     let mut requests = requests.into_iter().filter_map(routable);
                     let requests = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
                     let series = Arc::new(Series { requests, publishing_count });
@@ -294,7 +295,7 @@ impl RemoteSession<'_> {
 
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
     async fn wait(&mut self, mut waiter: Waiter<'_>, group: &Group) -> Attempt<Waited> {
-        let (shared, mut changes) = (self.shared, self.shared.replication.changes());
+        let (shared, mut changes) = (self.shared, self.shared.replication.routes.changes());
         let mut raised = Instant::now();
         let ending = loop {
             // Without this, a long wait would outlast the replicas' proof that it has taken nothing.

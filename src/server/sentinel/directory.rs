@@ -29,9 +29,10 @@ struct Answer {
 
 impl Directory {
     pub async fn refresh(&mut self, shared: &Shared) {
-        let (topology, responsive) = (shared.replication.topology(), shared.replication.responsive_peers());
+        let (topology, responsive) =
+            (shared.replication.replicas.topology(), shared.replication.peers.responsive_peers());
         self.0.retain(|node, _| topology.node(*node).is_some());
-        let mut peers = shared.replication.peers();
+        let mut peers = shared.replication.peers.states();
         for peer in &peers {
             self.0.entry(peer.node).and_modify(|answer| answer.is_current &= answer.connects == peer.connects);
         }

@@ -31,17 +31,17 @@ const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 /// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.
 pub fn proxy_view(shared: &Shared) -> View {
     let HostPort { host, port } = shared.config.announce();
-    let master = Instance { node: shared.replication.node(), address: Address { host, port }, is_up: true };
+    let master = Instance { node: shared.replication.replicas.node(), address: Address { host, port }, is_up: true };
     View { master, epoch: 0, sentinels: Vec::new() }
 }
 
 /// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
 pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) {
     let (replication, timeout) = (&shared.replication, shared.config.election_timeout_max());
-    let (mut changes, mut directory) = (replication.changes(), Directory::default());
+    let (mut changes, mut directory) = (replication.routes.changes(), Directory::default());
     let (mut cut_off_since, mut may_have_clients) = (None, false);
     loop {
-        let reached = replication.responsive_peers().into_iter().chain([replication.node()]).collect();
+        let reached = replication.peers.responsive_peers().into_iter().chain([replication.replicas.node()]).collect();
         directory.refresh(&shared).await;
         cut_off_since = is_cut_off(&groups(replication), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
@@ -66,9 +66,9 @@ pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) 
 }
 
 fn groups(replication: &Replication) -> Vec<GroupNodes> {
-    let (topology, hints) = (replication.topology(), replication.hints());
+    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let nodes_of = |group| {
-        let leader = hints.leader(group).filter(|_| replication.is_led(group)).map(|leader| leader.node);
+        let leader = hints.leader(group).filter(|_| replication.routes.is_led(group)).map(|leader| leader.node);
         Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect() })
     };
     topology.groups_in_use().filter_map(nodes_of).collect()
@@ -76,14 +76,15 @@ fn groups(replication: &Replication) -> Vec<GroupNodes> {
 
 /// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
 fn current_view(replication: &Replication, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
-    let (topology, hints) = (replication.topology(), replication.hints());
+    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let sentinel = |(node, port)| {
         let address = Address { host: topology.node(node)?.host.clone(), port };
         Some(Instance { node, address, is_up: reached.contains(&node) && directory.is_current(node) })
     };
     let sentinels: Vec<_> = directory.ports().filter_map(sentinel).collect();
     let leader = hints.leader(topology.groups_in_use().next()?);
-    let live = sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([replication.node()]);
+    let live =
+        sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([replication.replicas.node()]);
     let node = live.min_by_key(|node| (leader.is_none_or(|leader| leader.node != *node), *node))?;
     let master = Instance { node, address: topology.node(node)?.address(), is_up: true };
     Some(View { master, epoch: leader.map_or(0, |leader| leader.term), sentinels })

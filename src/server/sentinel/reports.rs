@@ -49,7 +49,7 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
             let count = 1 + view.sentinels.iter().filter(|other| other.is_up).count();
             reply.simple(&format!("OK {count} usable Sentinels"));
         }
-        (b"myid", 2) => reply.bulk(shared.replication.node().to_string().as_bytes()),
+        (b"myid", 2) => reply.bulk(shared.replication.replicas.node().to_string().as_bytes()),
         (b"help", 2) => {
             reply.array(HELP.len());
             HELP.iter().for_each(|line| reply.simple(line));

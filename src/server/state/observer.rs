@@ -13,7 +13,7 @@ impl Shared {
     /// To be called once, before clients connect.
     pub fn observe_groups(self: &Arc<Self>) {
         let observer: Weak<Self> = Arc::downgrade(self);
-        self.replication.set_observer(observer);
+        self.replication.replicas.set_observer(observer);
     }
 
     /// The channel and the message of each notification.

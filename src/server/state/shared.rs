@@ -15,7 +15,7 @@ use crate::cluster::{Address, NodeId};
 use crate::command::{CommandNames, WireError};
 use crate::config::{Config, ConfigTable};
 use crate::raft::Group;
-use crate::replication::Replication;
+use crate::replication::{Replication, sample_metrics};
 use crate::script::{Program, Scripts};
 use crate::server::state::budget::Budget;
 use crate::server::state::client_ids::{self, ClientIds};
@@ -121,7 +121,7 @@ pub struct Meeting {
 
 impl Shared {
     pub fn tls(&self) -> &Tls {
-        self.replication.tls()
+        self.replication.peers.tls()
     }
 
     pub fn new(
@@ -130,7 +130,8 @@ impl Shared {
         config_file: Option<PathBuf>,
         parameters: Arc<ConfigTable>,
     ) -> Self {
-        let tag = replication.topology().client_tag(replication.node()).filter(|_| !config.cluster_enabled);
+        let tag =
+            replication.replicas.topology().client_tag(replication.replicas.node()).filter(|_| !config.cluster_enabled);
         let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
         let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
@@ -185,22 +186,22 @@ impl Shared {
     /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
     /// one group, so that success never depends on where slots happen to lie.
     pub fn has_single_group(&self) -> bool {
-        self.replication.topology().groups().len() == 1
+        self.replication.replicas.topology().groups().len() == 1
     }
 
     /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there
     /// the groups that it follows count too.
     pub fn lacks_memory(&self, bytes: u64) -> bool {
         let counts = |group: &Group| group.leads() || !self.config.cluster_enabled;
-        self.replication.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
+        self.replication.replicas.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
     }
 
     /// The node that the client with this id connected to. `None` if no member hands out such ids.
     pub fn node_of_client(&self, id: u64) -> Option<NodeId> {
-        let own = self.replication.node();
+        let own = self.replication.replicas.node();
         // A new proxy can connect as soon as the newest topology lists it.
-        client_ids::node_of(id, own, &self.replication.topology())
-            .or_else(|| client_ids::node_of(id, own, &self.replication.newest_topology()))
+        client_ids::node_of(id, own, &self.replication.replicas.topology())
+            .or_else(|| client_ids::node_of(id, own, &self.replication.replicas.newest_topology()))
     }
 
     /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get
@@ -220,7 +221,7 @@ impl Shared {
 
     /// The function that FCALL means by this name. Blocks while a change of the libraries is on its way to this node.
     pub fn function(&self, name: &[u8]) -> Option<Program> {
-        self.functions.find(&self.replication.libraries_blocking(), name)
+        self.functions.find(&self.replication.settings.libraries_blocking(), name)
     }
 
     /// Called every second: takes the sample behind INFO's rates.
@@ -239,7 +240,7 @@ impl Shared {
 
     /// From the other nodes, and to them.
     pub fn peer_bytes(&self) -> (u64, u64) {
-        let peers = self.replication.peers();
+        let peers = self.replication.peers.states();
         (peers.iter().map(|peer| peer.bytes_received).sum(), peers.iter().map(|peer| peer.bytes_sent).sum())
     }
 
@@ -251,21 +252,21 @@ impl Shared {
         node.cpu_seconds.set(process.cpu_user_seconds + process.cpu_system_seconds);
         node.memory_resident_bytes.set(process.resident_bytes as f64);
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
-        node.topology_epoch.set(replication.topology().epoch().0 as f64);
-        replication.sample_metrics(node);
-        let (groups, hints) = (replication.groups(), replication.hints());
-        let memory = replication.memory();
+        node.topology_epoch.set(replication.replicas.topology().epoch().0 as f64);
+        sample_metrics(replication, node);
+        let (groups, hints) = (replication.replicas.groups(), replication.routes.hints());
+        let memory = replication.replicas.memory();
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);
         node.memory_max_bytes.set(memory.max_bytes as f64);
-        node.memory_log_bytes.set(replication.log_memory_bytes() as f64);
+        node.memory_log_bytes.set(replication.replicas.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);
         self.pubsub.metrics.clients.set(self.pubsub.figures().clients as f64);
         self.pubsub.metrics.mailbox_bytes.set(self.clients.mailbox_bytes() as f64);
         for group in groups {
             let term = hints.leader(group.id()).map_or(0, |leader| leader.term);
-            group.sample_metrics(term, replication.is_led(group.id()));
+            group.sample_metrics(term, replication.routes.is_led(group.id()));
         }
     }
 

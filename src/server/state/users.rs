@@ -100,7 +100,7 @@ impl Shared {
     /// channels that are no longer allowed.
     pub fn update_users(&self) {
         let mut sources = self.users.sources.lock();
-        let stored = self.replication.newest_topology().users().clone();
+        let stored = self.replication.replicas.newest_topology().users().clone();
         if sources.version.replace(stored.version()) == Some(stored.version()) {
             return;
         }

@@ -8,7 +8,7 @@ use crate::simulation::invariants::Seen;
 /// `newest`: of all that are seen.
 pub fn look(seen: &Seen, replicas: usize, newest: &Topology) -> Result<(), String> {
     for group in seen.groups.iter().filter(|group| group.leads()) {
-        let membership = seen.replication.membership(group);
+        let membership = group.membership();
         let voters = &membership.voters;
         // Before it is founded a group has none.
         if !voters.is_empty() && voters.len() < replicas {

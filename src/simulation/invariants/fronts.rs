@@ -6,7 +6,7 @@ use crate::simulation::invariants::Seen;
 /// When all is at rest.
 pub fn fronts_are_formed(seen: &Seen) -> Result<(), String> {
     for group in seen.groups.iter().filter(|group| group.leads()) {
-        let (membership, front) = (seen.replication.membership(group), group.front());
+        let (membership, front) = (group.membership(), group.front());
         if !membership.joint && front.len() != membership.voters.len() / 2 {
             return Err(format!(
                 "group {} has the front {front:?} of {:?} on node {}",

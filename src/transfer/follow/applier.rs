@@ -47,7 +47,8 @@ impl<'a> Applier<'a> {
     /// Returns when the spool is closed and all its whole units are committed.
     pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, self.spool);
-        let mut writes = Writes::new(self.link.shared.replication.topology().level().max(OpCode::FOLLOW.level()));
+        let mut writes =
+            Writes::new(self.link.shared.replication.replicas.topology().level().max(OpCode::FOLLOW.level()));
         let start = match start {
             Start::Snapshot(point) => {
                 let loaded = self.load(&mut source, &mut writes);
@@ -171,10 +172,10 @@ impl<'a> Applier<'a> {
     fn await_room(&self, ops: &[u8]) -> Result<(), LinkError> {
         let replication = &self.link.shared.replication;
         loop {
-            let memory = replication.memory();
+            let memory = replication.replicas.memory();
             if (1..memory.used_bytes).contains(&memory.max_bytes) {
                 self.link.report_trouble("the source's data exceeds maxmemory; raise that with CONFIG SET");
-            } else if self.link.group.refuses_writes() || !replication.space().fits(ops.len() as u64) {
+            } else if self.link.group.refuses_writes() || !replication.replicas.space().fits(ops.len() as u64) {
                 self.link.report_trouble("the cluster is short of disk space");
             } else if !self.link.group.has_memory_for(ops) {
                 self.link.report_trouble("the source's next writes may need more memory than a node has left");
@@ -190,7 +191,7 @@ impl<'a> Applier<'a> {
     /// § The meta group holds the libraries, so they change ahead of the offset. A new leader then repeats the steps.
     fn change_libraries(&self, steps: Vec<LibraryStep>) -> Result<(), LinkError> {
         let Link { shared, group, .. } = self.link;
-        let known = shared.replication.libraries_blocking();
+        let known = shared.replication.settings.libraries_blocking();
         let mut sources: Sources =
             known.iter().map(|library| (library.name.clone(), library.source.to_vec())).collect();
         steps.into_iter().try_for_each(|step| step.apply(&mut sources))?;

@@ -30,10 +30,10 @@ struct Held(Arc<Link>);
 
 /// Runs until aborted.
 pub async fn keep_link(shared: Arc<Shared>) {
-    let (mut changes, mut threads, mut held) = (shared.replication.changes(), JoinSet::new(), None::<Held>);
+    let (mut changes, mut threads, mut held) = (shared.replication.routes.changes(), JoinSet::new(), None::<Held>);
     loop {
         if !held.as_ref().is_some_and(|Held(link)| link.is_wanted()) {
-            held = shared.replication.led_groups().into_iter().find_map(|group| {
+            held = shared.replication.replicas.led_groups().into_iter().find_map(|group| {
                 let (source, generation) =
                     group.read_following(|state| Some((state.source.clone()?, state.generation)))?;
                 let link = Link { shared: shared.clone(), group, source, generation, is_ended: AtomicBool::new(false) };

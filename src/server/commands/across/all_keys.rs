@@ -42,7 +42,7 @@ pub async fn scan_slice(
     filter: KeyFilter<'_>,
 ) -> Result<Slice, WireError> {
     let Some(key_slot) = key_slot else {
-        let count = count.div_ceil(shared.replication.topology().groups().len().max(1));
+        let count = count.div_ceil(shared.replication.replicas.topology().groups().len().max(1));
         return Ok(merge(read_all(shared, session, command, Task::Scan { position, count, filter }).await?));
     };
     let number = u64::from(key_slot.get());
@@ -92,7 +92,7 @@ pub async fn count_keys(shared: &Arc<Shared>, session: &mut Session) -> Result<D
 /// Like [`count_keys`], but if a leader does not answer soon, returns what this node's own replicas hold.
 pub async fn key_counts_for_info(shared: &Arc<Shared>, session: &mut Session) -> DatabaseCounts {
     let replication = &shared.replication;
-    let have_leaders = replication.topology().groups_in_use().all(|group| replication.is_led(group));
+    let have_leaders = replication.replicas.topology().groups_in_use().all(|group| replication.routes.is_led(group));
     if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(shared, session)).await {
         return counts;
     }
@@ -101,7 +101,7 @@ pub async fn key_counts_for_info(shared: &Arc<Shared>, session: &mut Session) ->
 
 /// The keys of all replicas on this node, led or not.
 pub fn local_key_counts(shared: &Shared) -> DatabaseCounts {
-    let groups = shared.replication.groups();
+    let groups = shared.replication.replicas.groups();
     sum(groups.iter().map(|group| std::array::from_fn(|database| group.keyspace().key_counts(database as u8))))
 }
 

@@ -30,7 +30,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     if !(args.len() - 1).is_multiple_of(merge.words_per_key()) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
-    let (needed, current) = (merge.level(), context.shared.replication.topology().level());
+    let (needed, current) = (merge.level(), context.shared.replication.replicas.topology().level());
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }

@@ -111,9 +111,9 @@ async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
 /// § What CONFIG SET requirepass has to do so that the old password stops working. This node's setting is not enough if
 /// the default user has ACL passwords, or if other nodes present themselves as the same server.
 pub async fn replace_default_password(shared: &Shared, password: &str) -> Result<(), Failure> {
-    shared.replication.users().await;
+    shared.replication.settings.users().await;
     shared.update_users();
-    let topology = shared.replication.newest_topology();
+    let topology = shared.replication.replicas.newest_topology();
     let has_acl_passwords = shared.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
     let is_one_of_many = (!shared.config.cluster_enabled && topology.nodes().len() > 1
         || !topology.proxies().is_empty())
@@ -162,7 +162,7 @@ async fn load(shared: &Shared) -> Result<(), Failure> {
     let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
     let channels = shared.parameters.tunables().acl_pubsub_default;
     let file = raft::blocking(move || UserFile::read(&path, channels)).await??;
-    change(shared, Some(&file), |stored| Ok(file.edits(stored, shared.replication.node()))).await.map(drop)
+    change(shared, Some(&file), |stored| Ok(file.edits(stored, shared.replication.replicas.node()))).await.map(drop)
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
@@ -181,7 +181,7 @@ pub async fn save_with(
     write: impl FnOnce(UserFile) -> Result<FileRecord, Failure> + Send + 'static,
 ) -> Result<(), Failure> {
     let _turn = take_turn(shared).await?;
-    let record = |file| shared.replication.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
+    let record = |file| shared.replication.settings.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
     // § A file that is written but not recorded is loaded at the next start, and would undo later changes. An empty
     // change first proves that there is a quorum, and that this node's users are current.
     record(None).await?;
@@ -207,19 +207,19 @@ async fn change(
 ) -> Result<Arc<StoredUsers>, Failure> {
     let _turn = take_turn(shared).await?;
     let plan = move |stored: &StoredUsers| {
-        Ok::<_, Failure>(check_level(plan(stored)?, shared.replication.newest_topology().level())?)
+        Ok::<_, Failure>(check_level(plan(stored)?, shared.replication.replicas.newest_topology().level())?)
     };
-    let before = shared.replication.change_users(file.map(UserFile::record), plan).await?;
+    let before = shared.replication.settings.change_users(file.map(UserFile::record), plan).await?;
     shared.update_users();
-    let peers = shared.replication.responsive_peers();
+    let peers = shared.replication.peers.responsive_peers();
     join_all(peers.into_iter().map(|node| ask::<()>(shared, node, &Question::UpdateUsers))).await;
     Ok(before)
 }
 
 /// § Also waits until the file that this node was started with is logged, so that it cannot undo a later change.
 async fn take_turn(shared: &Shared) -> Result<SemaphorePermit<'_>, UserFailure> {
-    shared.replication.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
-    if shared.replication.newest_topology().level() < CONFIG_LEVEL {
+    shared.replication.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
+    if shared.replication.replicas.newest_topology().level() < CONFIG_LEVEL {
         return Err(UserFailure::Level);
     }
     let turn = async {

@@ -45,7 +45,7 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         let TrackingOptions { mode, skips_own_writes, .. } = options;
         session.tracking = Some(SessionTracking { mode, skips_own_writes, has_exception: false });
         shared.tracker.start(&session.client, options);
-        shared.replication.groups().iter().for_each(|group| group.observe_at_once());
+        shared.replication.replicas.groups().iter().for_each(|group| group.observe_at_once());
     } else {
         return Err(WireError::Syntax);
     }

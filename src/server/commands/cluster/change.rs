@@ -12,7 +12,7 @@ use crate::cluster::{Address, ClusterView, GroupId, NodeId, Order, Topology};
 use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::rebalance;
-use crate::replication::Replication;
+use crate::replication::{Failure, Replication};
 use crate::server::commands::context::CommandContext;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
@@ -29,9 +29,9 @@ pub async fn run(change: ClusterChange, args: &Args<'_>, context: &mut CommandCo
         ClusterChange::SetConfigEpoch => check_config_epoch(args, &replication)?,
         // Epochs rise by themselves, and never to settle a dispute.
         ClusterChange::Bumpepoch => {
-            let (topology, hints) = (replication.topology(), replication.hints());
-            let absent = replication.absent();
-            let epoch = ClusterView::new(&topology, &hints, &absent).my_epoch(replication.node());
+            let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
+            let absent = replication.peers.absent();
+            let epoch = ClusterView::new(&topology, &hints, &absent).my_epoch(replication.replicas.node());
             context.reply.simple(&format!("STILL {epoch}"));
             return Ok(());
         }
@@ -62,43 +62,43 @@ async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), W
         return Err(WireError::InvalidNodeAddress(format!("{host}:{port}")));
     };
     let replication = context.shared.replication.clone();
-    let met = match replication.check_meeting(&parsed).await {
+    let met = match replication.members.check_meeting(&parsed).await {
         Ok(()) => {
             context.session.meets = Some(parsed);
             Ok(())
         }
         // This node stays what it is. The other may be the one that is alone and empty.
-        Err(_) => replication.take_in(&parsed).await.map(drop),
+        Err(_) => replication.members.take_in(&parsed).await.map(drop),
     };
     answer(met, context);
     Ok(())
 }
 
-fn answer(outcome: Result<(), String>, context: &mut CommandContext<'_>) {
+fn answer(outcome: Result<(), Failure>, context: &mut CommandContext<'_>) {
     match outcome {
         Ok(()) => context.reply.ok(),
-        Err(reason) => context.reply.error(&format!("ERR {}", reason.replace(['\r', '\n'], " "))),
+        Err(reason) => context.reply.error(&format!("ERR {}", reason.to_string().replace(['\r', '\n'], " "))),
     }
 }
 
 /// `CLUSTER FORGET id`: returns when it is decided; the node goes when it holds nothing any more.
 async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let replication = context.shared.replication.clone();
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     if NodeId::parse(&args[2]).is_some_and(|node| topology.was_forgotten(node)) {
         context.reply.ok();
         return Ok(());
     }
     let node = registered(&args[2], &topology)?;
-    if node == replication.node() {
+    if node == replication.replicas.node() {
         return Err(WireError::ForgetMyself);
     }
     // Whoever forgets a node that is not there means that it will not be back.
-    let is_gone = || replication.absent().failed.contains(&node);
+    let is_gone = || replication.peers.absent().failed.contains(&node);
     let was_gone = is_gone();
-    let outcome = match replication.drain(node, None, was_gone).await {
+    let outcome = match replication.members.drain(node, None, was_gone).await {
         // It had only just been lost, and was waited for.
-        Err(_) if !was_gone && is_gone() => replication.drain(node, None, true).await,
+        Err(_) if !was_gone && is_gone() => replication.members.drain(node, None, true).await,
         outcome => outcome,
     };
     answer(outcome, context);
@@ -109,19 +109,20 @@ async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(),
 /// a moment before it does, and redis-cli sends RESET right after they have answered CLUSTER FORGET.
 async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), WireError> {
     check_reset_words(args)?;
-    let node = replication.node();
+    let node = replication.replicas.node();
     let leaves = |topology: &Topology| topology.draining(node).is_some() || topology.was_forgotten(node);
-    let is_over = || replication.check_alone().is_ok() || replication.newest_topology().nodes().len() == 1;
+    let is_over =
+        || replication.members.check_alone().is_ok() || replication.replicas.newest_topology().nodes().len() == 1;
     if !is_over() {
-        let mut topologies = replication.newest_topologies();
+        let mut topologies = replication.replicas.newest_topologies();
         let told = topologies.wait_for(|now| now.as_ref().is_some_and(|now| leaves(now)));
         let _ = tokio::time::timeout(LEAVING_SEEN_WAIT, told).await;
     }
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     if leaves(&topology) {
         return wait_left(replication).await;
     }
-    if replication.check_alone().is_ok() {
+    if replication.members.check_alone().is_ok() {
         return Ok(());
     }
     Err(if topology.nodes().len() == 1 { WireError::ResetWithKeys } else { WireError::ResetMember })
@@ -130,10 +131,10 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
 /// Waits for this node to leave. RESET is the last command of `redis-cli --cluster del-node`, and a tool that ran next
 /// would otherwise find this node listed and lose it halfway.
 async fn wait_left(replication: &Replication) -> Result<(), WireError> {
-    let (node, mut topologies) = (replication.node(), replication.newest_topologies());
+    let (node, mut topologies) = (replication.replicas.node(), replication.replicas.newest_topologies());
     let stays = |now: &Topology| now.node(node).is_some() && now.draining(node).is_none();
     tokio::select! {
-        () = replication.removed() => Ok(()),
+        () = replication.members.removed() => Ok(()),
         Ok(_) = topologies.wait_for(|now| now.as_deref().is_some_and(stays)) => Err(WireError::RemovalCancelled),
         () = tokio::time::sleep(LEFT_WAIT_MAX) => Err(WireError::StillLeaving),
     }
@@ -151,14 +152,14 @@ fn check_reset_words(args: &Args<'_>) -> Result<(), WireError> {
 
 /// Which nodes hold copies is the cluster's own business.
 fn check_replicate(id: &[u8], replication: &Replication) -> Result<(), WireError> {
-    let node = registered(id, &replication.topology())?;
-    Err(if node == replication.node() { WireError::ReplicateMyself } else { WireError::ReplicaOfOther })
+    let node = registered(id, &replication.replicas.topology())?;
+    Err(if node == replication.replicas.node() { WireError::ReplicateMyself } else { WireError::ReplicaOfOther })
 }
 
 /// Config epochs are Raft's terms, which nobody else may set.
 fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), WireError> {
     let epoch = integer_argument(&args[2])?;
-    Err(match replication.newest_topology().nodes().len() {
+    Err(match replication.replicas.newest_topology().nodes().len() {
         _ if epoch < 0 => WireError::InvalidConfigEpoch(epoch),
         1 => WireError::ConfigEpochSet,
         _ => WireError::ConfigEpochWithOthers,
@@ -172,14 +173,14 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
     let texts: Vec<&str> = words.iter().map(|word| std::str::from_utf8(word)).collect::<Result<_, _>>().ok()?;
     let outcome = match (question, texts.as_slice()) {
         (b"EVENTS", []) => {
-            let events = serde_json::to_vec(&replication.events()).expect("events are plain values");
+            let events = serde_json::to_vec(&replication.replicas.events()).expect("events are plain values");
             context.reply.bulk(&events);
             return Some(());
         }
         (b"PLAN", []) => {
             match plan(&replication).await {
                 Ok(plan) => context.reply.bulk(&plan),
-                Err(error) => answer(Err(error), context),
+                Err(error) => answer(Err(Failure::Later(error)), context),
             }
             return Some(());
         }
@@ -192,39 +193,42 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         },
         (b"RESET-GROUPS", groups) => match groups.iter().map(|group| group.parse().map(GroupId)).collect() {
             Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&replication, parsed).await,
-            Ok(_) | Err(_) => Err("RESET-GROUPS takes the numbers of the groups".to_owned()),
+            Ok(_) | Err(_) => Err(Failure::Refused("RESET-GROUPS takes the numbers of the groups".to_owned())),
         },
-        (b"PAUSE", []) => replication.propose_order(Order::PauseRebalance).await,
-        (b"RESUME", []) => replication.propose_order(Order::ResumeRebalance).await,
-        (b"EVEN", []) => replication.propose_order(Order::EvenSlots).await,
+        (b"PAUSE", []) => replication.meta.propose_order(Order::PauseRebalance).await,
+        (b"RESUME", []) => replication.meta.propose_order(Order::ResumeRebalance).await,
+        (b"EVEN", []) => replication.meta.propose_order(Order::EvenSlots).await,
         (b"SET-GROUPS", [count]) => match count.parse() {
-            Ok(count) => replication.set_groups(count).await,
-            Err(error) => Err(error.to_string()),
+            Ok(count) => replication.members.set_groups(count).await,
+            Err(error) => Err(Failure::Refused(error.to_string())),
         },
-        (b"SET-GROUPS", _) => Err("SET-GROUPS takes one argument: a number of groups, or auto".to_owned()),
+        (b"SET-GROUPS", _) => {
+            Err(Failure::Refused("SET-GROUPS takes one argument: a number of groups, or auto".to_owned()))
+        }
         (b"REMOVE", [node]) => remove(&replication, node, None, false).await,
-        (b"REMOVE", [node, "force"]) => match replication.member_named(node) {
-            Ok(node) => replication.drain_by_force(node).await,
+        (b"REMOVE", [node, "force"]) => match replication.members.member_named(node) {
+            Ok(node) => replication.members.drain_by_force(node).await,
             Err(error) => Err(error),
         },
-        (b"REMOVE", [node, "cancel"]) => match replication.member_named(node) {
-            Ok(node) => replication.stay(node).await,
+        (b"REMOVE", [node, "cancel"]) => match replication.members.member_named(node) {
+            Ok(node) => replication.members.stay(node).await,
             Err(error) => Err(error),
         },
         (b"REPLACE", [old, new]) => {
             // One that is dead is replaced without more ado; the copy of a living one is given up by force alone.
-            let gone = replication.member_named(old).is_ok_and(|old| !replication.reachable().contains(&old));
+            let gone =
+                replication.members.member_named(old).is_ok_and(|old| !replication.peers.reachable().contains(&old));
             remove(&replication, old, Some(new), gone).await
         }
         (b"ADD", [address]) => match Address::parse(address) {
-            Some(address) => match replication.take_in(&address).await {
+            Some(address) => match replication.members.take_in(&address).await {
                 Ok(Some(node)) => {
                     context.reply.bulk(node.to_string().as_bytes());
                     return Some(());
                 }
                 other => other.map(drop),
             },
-            None => Err(format!("'{address}' is not HOST:PORT")),
+            None => Err(Failure::Refused(format!("'{address}' is not HOST:PORT"))),
         },
         _ => return None,
     };
@@ -232,17 +236,17 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
     Some(())
 }
 
-async fn remove(replication: &Replication, node: &str, successor: Option<&str>, gone: bool) -> Result<(), String> {
-    let node = replication.member_named(node)?;
-    let successor = successor.map(|new| replication.member_named(new)).transpose()?;
-    replication.drain(node, successor, gone).await
+async fn remove(replication: &Replication, node: &str, successor: Option<&str>, gone: bool) -> Result<(), Failure> {
+    let node = replication.members.member_named(node)?;
+    let successor = successor.map(|new| replication.members.member_named(new)).transpose()?;
+    replication.members.drain(node, successor, gone).await
 }
 
 /// What `kvorum cluster rebalance` would do, as JSON: whether it is paused, and what each step does and why.
 async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
-    let led = replication.led_everywhere().await;
+    let led = replication.reports.led_everywhere().await;
     let (weights, is_weighed) = rebalance::slot_weights_now(replication).await;
-    let (topology, replication) = (replication.newest_topology(), replication.clone());
+    let (topology, replication) = (replication.replicas.newest_topology(), replication.clone());
     // A thousand steps of many groups take a while.
     let planned = tokio::task::spawn_blocking(move || {
         let situation = rebalance::situation(&replication, &topology, &led);

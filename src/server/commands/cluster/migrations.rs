@@ -35,8 +35,8 @@ pub async fn run(
     let replication = &shared.replication;
     match command {
         ClusterMigration::Migrateslots => {
-            let topology = replication.newest_topology();
-            let wanted = parse(args, &topology, replication.node())?;
+            let topology = replication.replicas.newest_topology();
+            let wanted = parse(args, &topology, replication.replicas.node())?;
             let jobs = wanted.into_iter().map(|wanted| export_job(wanted, &topology, shared));
             match start(jobs.collect::<Result<_, _>>()?, shared).await {
                 Ok(()) => reply.ok(),
@@ -46,7 +46,7 @@ pub async fn run(
         ClusterMigration::Getslotmigrations => {
             let jobs = look(shared);
             reply.array(jobs.len());
-            jobs.iter().for_each(|job| as_valkey(job, replication.node(), reply));
+            jobs.iter().for_each(|job| as_valkey(job, replication.replicas.node(), reply));
         }
         ClusterMigration::Cancelslotmigrations => match cancel(|_| true, shared).await {
             Ok(0) => return Err(WireError::NoMigrations),
@@ -69,7 +69,7 @@ async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
     match (args[2].to_ascii_lowercase().as_slice(), &task) {
         (b"import", _) => {
             let ranges = ranges(args, 3, "cluster|migration")?;
-            let job = import_job(ranges, &shared.replication.newest_topology(), shared)?;
+            let job = import_job(ranges, &shared.replication.replicas.newest_topology(), shared)?;
             let id = job.id.clone();
             match start(vec![job], shared).await {
                 Ok(()) => reply.bulk(id.as_bytes()),
@@ -147,7 +147,7 @@ fn slots_in(ranges: &[KeySlotRange]) -> BTreeSet<Slot> {
 
 fn job(wanted: Wanted, source: NodeId, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
     let Wanted { ranges, target } = wanted;
-    let slots = topology.receivers(slots_in(&ranges), target, &shared.replication.hints());
+    let slots = topology.receivers(slots_in(&ranges), target, &shared.replication.routes.hints());
     let slots = slots.ok_or(WireError::LeadsNothing(target))?;
     let job = Migration { ranges, slots, ..Migration::new(source, target, Timestamp::wall_now()) };
     Ok(Migration { left: job.slot_count(), ..job })
@@ -161,9 +161,9 @@ fn export_job(wanted: Wanted, topology: &Topology, shared: &Shared) -> Result<Mi
     if let Some(moving) = all().find(|key_slot| covered.iter().any(|job| job.covers(*key_slot))) {
         return Err(WireError::AlreadyMigrating(moving));
     }
-    let hints = shared.replication.hints();
+    let hints = shared.replication.routes.hints();
     let leader = |group: GroupId| hints.leader(group).map(|leader| leader.node);
-    let own = shared.replication.node();
+    let own = shared.replication.replicas.node();
     let is_served = |slot: &Slot| {
         leader(topology.group_of(*slot)) == Some(own) || leader(topology.destination_of(*slot)) == Some(wanted.target)
     };
@@ -175,7 +175,7 @@ fn export_job(wanted: Wanted, topology: &Topology, shared: &Shared) -> Result<Mi
 
 /// This node is to have the slots.
 fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
-    let (hints, own) = (shared.replication.hints(), shared.replication.node());
+    let (hints, own) = (shared.replication.routes.hints(), shared.replication.replicas.node());
     let leader = |slot: Slot| hints.leader(topology.group_of(slot)).map(|leader| leader.node);
     let owners: BTreeSet<NodeId> =
         slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect();
@@ -203,7 +203,7 @@ async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> 
             return Err(reason);
         }
     }
-    let topology = replication.newest_topology();
+    let topology = replication.replicas.newest_topology();
     jobs.into_iter().for_each(|job| shared.migrations.note(job, &topology, Timestamp::wall_now()));
     Ok(())
 }
@@ -211,33 +211,33 @@ async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> 
 /// What others have begun already goes on without the job.
 async fn begin(job: &mut Migration, replication: &Replication) -> Result<(), String> {
     for (to, slots) in &job.slots {
-        job.moves.extend(replication.start_moves(*to, slots.clone(), BY_OPERATOR).await?);
+        job.moves.extend(replication.moves.start_moves(*to, slots.clone(), BY_OPERATOR).await?);
     }
     Ok(())
 }
 
 async fn give_up(jobs: &[Migration], replication: &Replication) {
-    if let Err(error) = replication.cancel_moves(|moved| jobs.iter().any(|job| job.has_begun(moved))).await {
+    if let Err(error) = replication.moves.cancel_moves(|moved| jobs.iter().any(|job| job.has_begun(moved))).await {
         tracing::warn!(%error, "moves that were started with others that could not be go on");
     }
 }
 
 fn look(shared: &Shared) -> Vec<Migration> {
     let (replication, now) = (&shared.replication, Timestamp::wall_now());
-    let topology = replication.newest_topology();
-    shared.migrations.adopt(&topology, &replication.hints(), replication.node(), now);
+    let topology = replication.replicas.newest_topology();
+    shared.migrations.adopt(&topology, &replication.routes.hints(), replication.replicas.node(), now);
     shared.migrations.look(&topology, now)
 }
 
 /// How many jobs were under way.
 async fn cancel(is_asked: impl Fn(&Migration) -> bool, shared: &Shared) -> Result<usize, String> {
     // The other end may have begun one a moment ago.
-    shared.replication.with_all_moves().await?;
+    shared.replication.moves.with_all_moves().await?;
     let active = look(shared).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
     let active: Vec<Migration> = active.collect();
-    shared.replication.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
+    shared.replication.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
     let ids = active.iter().map(|job| job.id.clone()).collect();
-    shared.migrations.note_cancelled(&ids, &shared.replication.newest_topology(), Timestamp::wall_now());
+    shared.migrations.note_cancelled(&ids, &shared.replication.replicas.newest_topology(), Timestamp::wall_now());
     Ok(active.len())
 }
 
@@ -287,16 +287,16 @@ fn as_valkey(job: &Migration, own: NodeId, reply: &mut Reply) {
 
 /// The longest that one of its slots was frozen here. As in Redis, only the source of a job that is done tells it.
 fn write_pause_ms(job: &Migration, replication: &Replication) -> i64 {
-    if job.state != MigrationState::Done || job.source != replication.node() {
+    if job.state != MigrationState::Done || job.source != replication.replicas.node() {
         return 0;
     }
-    let (groups, slots) = (replication.groups(), job.slots.values().flatten());
+    let (groups, slots) = (replication.replicas.groups(), job.slots.values().flatten());
     let longest = slots.flat_map(|slot| groups.iter().filter_map(|group| group.frozen_for(*slot))).max();
     longest.map_or(0, |longest| longest.as_micros().div_ceil(1000) as i64)
 }
 
 fn as_redis(job: &Migration, replication: &Replication, reply: &mut Reply) {
-    let own = replication.node();
+    let own = replication.replicas.node();
     let state = match job.state {
         MigrationState::Active => "in_progress",
         MigrationState::Done => "completed",

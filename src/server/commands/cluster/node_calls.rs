@@ -7,13 +7,13 @@
 use std::sync::atomic::Ordering;
 
 use crate::acl::DEFAULT_USER;
-use crate::bootstrap::{Answer, Call, Callee, Newcomer, Origin, Proof, ProxyRequest};
+use crate::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
 use crate::cluster::{Address, KEY_LEVEL, MetaOp};
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::files::acl_hash;
 use crate::protocol::{Args, Reply};
-use crate::replication::{Replication, check_name};
+use crate::replication::{Replication, check_resolvable};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{Meeting, Shared};
 
@@ -43,7 +43,7 @@ impl Trust {
             Self::Denied(RESTRICTED)
         } else if origin.is_same_host() || shared.is_open_to(origin.remote) {
             Self::Full
-        } else if shared.replication.key_state().is_required() {
+        } else if shared.replication.peers.key_state().is_required() {
             Self::Denied(PROTECTED)
         } else {
             Self::Unproved
@@ -64,7 +64,7 @@ impl Trust {
 }
 
 fn is_replaced(password: &Secret, shared: &Shared) -> bool {
-    let topology = shared.replication.newest_topology();
+    let topology = shared.replication.replicas.newest_topology();
     topology.users().replaced_passwords().unwrap_or_default().contains(&acl_hash(password))
         && !shared.users.get(DEFAULT_USER).is_some_and(|account| account.user.accepts(password.0.as_bytes()))
 }
@@ -80,18 +80,18 @@ pub async fn peer(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// Answers one step of `CLUSTER PEER`.
 pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee, shared: &Shared, reply: &mut Reply) {
     let password = shared.parameters.tunables().requirepass.clone();
-    let key = || shared.replication.key_state().key();
+    let key = || shared.replication.peers.key_state().key();
     let Some(call) = callee.receive(args, origin, key(), password.as_ref(), reply) else {
         shared.stats.denied_auths.fetch_add(u64::from(args.get(2) == Some(b"PASSWORD")), Ordering::Relaxed);
         return;
     };
     let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
     let body = match (Trust::of(&call, origin, shared), &words[..]) {
-        _ if shared.replication.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
+        _ if shared.replication.replicas.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
         // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
-        (Trust::Full, [ProxyRequest::WORD, request]) if !shared.is_loading.load(Ordering::Acquire) => {
-            Some(shared.replication.admit_proxy(request, origin.remote).await.map_err(|error| format!("ERR {error}")))
-        }
+        (Trust::Full, [ProxyRequest::WORD, request]) if !shared.is_loading.load(Ordering::Acquire) => Some(
+            shared.replication.members.admit_proxy(request, origin.remote).await.map_err(|failure| failure.reply()),
+        ),
         (trust, _) => answer(&words, trust, shared).await,
     };
     let body = body.unwrap_or_else(|| Err("ERR unknown question".to_owned()));
@@ -102,8 +102,8 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
 /// Answers `CLUSTER KVORUM`, by which release 0.1 asks. False if the request is no question of a node.
 pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, reply: &mut Reply) -> bool {
     let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    if is_join(&words) && shared.replication.newest_topology().level() >= KEY_LEVEL {
-        reply.error("ERR refused: the cluster key is not sent in clear; upgrade this node");
+    if is_join(&words) && shared.replication.replicas.newest_topology().level() >= KEY_LEVEL {
+        reply.error(&JoinFailure::refused("the cluster key is not sent in clear; upgrade this node").reply());
         return true;
     }
     match answer(&words, trust, shared).await {
@@ -130,34 +130,40 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     }
     let (replication, (question, rest)) = (&shared.replication, words.split_first()?);
     let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
-        (b"PROBE", []) => Ok(replication.probe()),
-        (b"TERMS", []) => Ok(replication.terms()),
-        (b"HERE", [caller]) => replication.exchange_presence(caller, trust == Trust::Full),
-        (b"MEMBERS", []) => Ok(replication.encoded_members()),
-        (b"GROUPS", []) => Ok(replication.encoded_live_groups()),
-        (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
+        (b"PROBE", []) => Ok(replication.members.probe()),
+        (b"TERMS", []) => Ok(replication.members.terms()),
+        (b"HERE", [caller]) => replication.peers.exchange_presence(caller, trust == Trust::Full).map_err(String::from),
+        (b"MEMBERS", []) => Ok(replication.members.encoded_members()),
+        (b"GROUPS", []) => Ok(replication.members.encoded_live_groups()),
+        (b"STANDING", [cluster, node]) => Ok(replication.members.standing_of(cluster, node).into()),
         (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
-        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
+        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
+            return Some(join(op, held, replication).await.map_err(|failure| failure.reply()));
+        }
         (b"MEET", [address]) => follow_invitation(&String::from_utf8_lossy(address), shared).await.map(|()| Vec::new()),
         _ => return None,
     };
     Some(outcome.map_err(|error| format!("ERR {error}")))
 }
 
-async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, String> {
+async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, JoinFailure> {
     if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
-        check_name(&info).await?;
+        check_resolvable(&info).await?;
     }
-    replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
+    replication.members.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
 }
 
 /// Checks everything first, because the inviting node is answered before this one joins.
 async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
     let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
     shared.config.check_cluster(2, shared.config.replica_count())?;
-    shared.replication.check_meeting(&address).await?;
+    shared.replication.members.check_meeting(&address).await?;
     let config = &shared.config;
-    shared.replication.check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage).await?;
+    shared
+        .replication
+        .members
+        .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage)
+        .await?;
     shared.meeting.send_replace(Some(Meeting { address, asker: None }));
     Ok(())
 }

@@ -39,7 +39,7 @@ pub async fn run(command: ClusterSlots, args: &Args<'_>, context: &mut CommandCo
         ClusterSlots::Delslots => key_slot(&args[2]).and(Err(WireError::SlotsStayOwned)),
         ClusterSlots::Delslotsrange => ranges(args, 2, "cluster|delslotsrange").and(Err(WireError::SlotsStayOwned)),
         ClusterSlots::Flushslots => {
-            let led = context.shared.replication.led_groups();
+            let led = context.shared.replication.replicas.led_groups();
             let keys: u64 = led.iter().map(|group| group.keyspace().counters().keys).sum();
             Err(if keys > 0 { WireError::FlushslotsWithKeys } else { WireError::SlotsStayOwned })
         }
@@ -67,7 +67,7 @@ pub fn ranges(args: &Args<'_>, from: usize, name: &'static str) -> Result<Vec<Ke
 async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let key_slot = key_slot(&args[2])?;
     let shared = context.shared;
-    let topology = shared.replication.newest_topology();
+    let topology = shared.replication.replicas.newest_topology();
     let node = |error: fn(String) -> WireError| {
         let named = NodeId::parse(&args[4]).filter(|node| topology.node(*node).is_some());
         named.ok_or_else(|| error(WireError::echo(&args[4])))
@@ -75,12 +75,12 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
     match (args[3].to_ascii_lowercase().as_slice(), args.len()) {
         (b"importing", 5) => {
             node(WireError::NodeNotKnown)?;
-            receiver(key_slot.slot(), shared.replication.node(), &shared.replication).await?;
+            receiver(key_slot.slot(), shared.replication.replicas.node(), &shared.replication).await?;
         }
         (b"migrating", 5) => {
             let target = node(WireError::NodeNotKnown)?;
             receiver(key_slot.slot(), target, &shared.replication).await?;
-            let topology = shared.replication.newest_topology();
+            let topology = shared.replication.replicas.newest_topology();
             match check_source(key_slot, target, &topology, &shared.replication)? {
                 Some(group) => shared.slot_intents.note(key_slot, stay(&group, key_slot.slot()), Instant::now()),
                 None => shared.slot_intents.forget(key_slot),
@@ -107,8 +107,8 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
 async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result<GroupId, WireError> {
     let give_up = Instant::now() + RECEIVER_WAIT_MAX;
     loop {
-        let topology = replication.newest_topology();
-        if let Some(receivers) = topology.receivers([slot], node, &replication.hints()) {
+        let topology = replication.replicas.newest_topology();
+        if let Some(receivers) = topology.receivers([slot], node, &replication.routes.hints()) {
             return Ok(*receivers.keys().next().expect("one slot has one receiver"));
         }
         let is_to_lead = topology.missing_groups() > 0
@@ -131,12 +131,13 @@ fn check_source(
     topology: &Topology,
     replication: &Replication,
 ) -> Result<Option<Arc<Group>>, WireError> {
-    let (slot, led) = (key_slot.slot(), replication.led_groups());
+    let (slot, led) = (key_slot.slot(), replication.replicas.led_groups());
     if let Some(group) = holder(&led, slot) {
         return Ok(Some(group.clone()));
     }
-    let is_there = topology.groups_led_by(target, &replication.hints()).any(|group| group == topology.group_of(slot));
-    if is_there || replication.has_served(slot) { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
+    let is_there =
+        topology.groups_led_by(target, &replication.routes.hints()).any(|group| group == topology.group_of(slot));
+    if is_there || replication.routes.has_served(slot) { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
 }
 
 fn holder(led: &[Arc<Group>], slot: Slot) -> Option<&Arc<Group>> {
@@ -152,10 +153,10 @@ pub fn is_announced(key_slot: KeySlot, context: &CommandContext<'_>) -> bool {
     let slot = key_slot.slot();
     // Whoever has started the move: what such a tool migrates by itself would be in two groups.
     let moves = |(_, moved): (MoveId, &Move)| moved.slot == slot && moved.is_open();
-    if context.shared.replication.newest_topology().moves().any(moves) {
+    if context.shared.replication.replicas.newest_topology().moves().any(moves) {
         return true;
     }
-    let led = context.shared.replication.led_groups();
+    let led = context.shared.replication.replicas.led_groups();
     holder(&led, slot)
         .is_some_and(|group| context.shared.slot_intents.is_open(key_slot, stay(group, slot), Instant::now()))
 }
@@ -164,5 +165,5 @@ pub fn is_announced(key_slot: KeySlot, context: &CommandContext<'_>) -> bool {
 /// several nodes at once.
 async fn give(slot: Slot, node: NodeId, replication: &Replication) -> Result<Result<(), String>, WireError> {
     let to = receiver(slot, node, replication).await?;
-    Ok(replication.move_slots(to, &[slot].into(), BY_OPERATOR, MOVE_WAIT_MAX).await)
+    Ok(replication.moves.move_slots(to, &[slot].into(), BY_OPERATOR, MOVE_WAIT_MAX).await.map_err(String::from))
 }

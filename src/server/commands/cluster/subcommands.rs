@@ -13,7 +13,7 @@ use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument}
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState};
-use crate::replication::Replication;
+use crate::replication::{Failure, Replication};
 use crate::server::commands::cluster::change::{self, registered};
 use crate::server::commands::cluster::node_calls::{self, Trust};
 use crate::server::commands::cluster::replicas::{PortForm, ranges_with_followers};
@@ -61,27 +61,27 @@ fn is_for_operators(command: ClusterCommand) -> bool {
 
 async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
-    let (topology, hints) = (replication.topology(), replication.hints());
+    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let reached = match context.shared.config.announce_host {
         // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
         Some(_) => None,
-        None => as_reached(&topology, replication.node(), context.session.client.laddr.ip().to_canonical()),
+        None => as_reached(&topology, replication.replicas.node(), context.session.client.laddr.ip().to_canonical()),
     };
-    let absent = replication.absent();
+    let absent = replication.peers.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
     let lists_replicas =
         context.shared.config.cluster_list_replicas || context.session.client.switches.readonly.load(Ordering::Relaxed);
     let reply = &mut *context.reply;
     let outcome = match command {
         ClusterCommand::Info => {
-            let text = view().info_text(replication.node(), traffic(&replication.peers()));
+            let text = view().info_text(replication.replicas.node(), traffic(&replication.peers.states()));
             // Clients wait while a cluster forms; afterwards it is never "fail", see `info_text`.
-            let text = if replication.is_formed() { text } else { text.replacen("state:ok", "state:fail", 1) };
+            let text = if replication.routes.is_formed() { text } else { text.replacen("state:ok", "state:fail", 1) };
             reply.verbatim("txt", text.as_bytes());
             Ok(())
         }
         ClusterCommand::Nodes => {
-            reply.verbatim("txt", view().nodes_text(replication.node()).as_bytes());
+            reply.verbatim("txt", view().nodes_text(replication.replicas.node()).as_bytes());
             Ok(())
         }
         ClusterCommand::Slots if lists_replicas && topology.level() > FIRST_LEVEL => {
@@ -93,12 +93,12 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             Ok(())
         }
         ClusterCommand::Shards => {
-            shards(&view(), replication.tls(), reply);
+            shards(&view(), replication.peers.tls(), reply);
             Ok(())
         }
         // A node is alone in what clients call its shard, which carries its id.
         ClusterCommand::Myid | ClusterCommand::Myshardid => {
-            reply.bulk(replication.node().to_string().as_bytes());
+            reply.bulk(replication.replicas.node().to_string().as_bytes());
             Ok(())
         }
         ClusterCommand::Keyslot => {
@@ -113,7 +113,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         // Nodes do not accuse each other: a silent leader is replaced by its own group's vote.
         ClusterCommand::CountFailureReports => registered(&args[2], &topology).map(|_| reply.integer(0)),
         ClusterCommand::Links => {
-            links(&replication.peers(), reply);
+            links(&replication.peers.states(), reply);
             Ok(())
         }
         ClusterCommand::Countkeysinslot => count_keys(args, context).await,
@@ -138,8 +138,8 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
 /// take OK for a repair, so with them it is an error if no leadership moves.
 async fn failover(args: &Args<'_>, replication: &Replication, reply: &mut Reply) -> Result<(), WireError> {
     check_failover(args)?;
-    let leads_all = replication.groups().iter().all(|group| group.leads());
-    match replication.take_leadership().await {
+    let leads_all = replication.replicas.groups().iter().all(|group| group.leads());
+    match replication.moves.take_leadership().await {
         Ok(()) if leads_all && args.len() > 2 => {
             reply.error("ERR nothing to take over: this node already leads every group that it has a replica of");
         }
@@ -168,10 +168,10 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
             let outcome = match (std::str::from_utf8(slots).ok().and_then(Slots::parse), args.get(4).map(parse_group)) {
                 (Some(Slots(slots)), Some(Some(to))) => {
                     let why = format!("{SLOTS_NAMED}{}", WireError::echo(&args[3]));
-                    replication.start_moves(to, slots, &why).await.map(drop)
+                    replication.moves.start_moves(to, slots, &why).await.map(drop)
                 }
-                (Some(Slots(slots)), None) => replication.cancel_moves_of(&slots).await,
-                _ => Err("slots are given as in 0-99,200, then the group's number".to_owned()),
+                (Some(Slots(slots)), None) => replication.moves.cancel_moves_of(&slots).await,
+                _ => Err(Failure::Refused("slots are given as in 0-99,200, then the group's number".to_owned())),
             };
             match outcome {
                 Ok(()) => context.reply.ok(),
@@ -180,7 +180,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
         }
         (b"SIZE", Some(slots)) => {
             let slots = std::str::from_utf8(slots).ok().and_then(Slots::parse);
-            let loads = replication.slot_loads().await;
+            let loads = replication.reports.slot_loads().await;
             // `null` while a leader does not answer, or for what are no slots.
             let bytes: Option<u64> = slots.zip(loads).map(|(Slots(slots), loads)| {
                 slots.iter().filter_map(|slot| loads.get(slot)).map(|load| load.bytes).sum()
@@ -188,7 +188,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
             context.reply.bulk(&serde_json::to_vec(&bytes).expect("a number is a plain value"));
         }
         (b"STATUS", None) => {
-            let status = serde_json::to_vec(&replication.status().await).expect("a status is plain values");
+            let status = serde_json::to_vec(&replication.reports.status().await).expect("a status is plain values");
             context.reply.bulk(&status);
         }
         (question, _) => {

@@ -39,7 +39,7 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
     // Persistence shows as `loading` that the source's snapshot is missing.
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
-        figures.following = context.shared.replication.follow_status().await;
+        figures.following = context.shared.replication.settings.follow_status().await;
     }
     // A node whose own clients do not wait spares itself the question.
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
@@ -61,7 +61,7 @@ pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another. The
 /// exception is a cluster that follows a Redis.
 pub async fn role(context: &mut CommandContext<'_>) {
-    if let Some(following) = context.shared.replication.follow_status().await {
+    if let Some(following) = context.shared.replication.settings.follow_status().await {
         context.reply.array(5);
         context.reply.bulk(b"slave");
         context.reply.bulk(following.host.as_bytes());

@@ -53,7 +53,7 @@ pub async fn record_traffic(shared: Arc<Shared>) {
             hits: now.hits.saturating_sub(before.hits),
             misses: now.misses.saturating_sub(before.misses),
             latencies: now.latencies.iter().map(added).filter(|(_, count)| *count > 0).collect(),
-            used_bytes: shared.replication.memory().used_bytes,
+            used_bytes: shared.replication.replicas.memory().used_bytes,
         });
         before = now;
     }
@@ -62,8 +62,8 @@ pub async fn record_traffic(shared: Arc<Shared>) {
 /// The reports of this node and of every peer that answers in time.
 pub async fn traffic_everywhere(shared: &Shared) -> BTreeMap<NodeId, NodeTraffic> {
     let ask_peer = |node| async move { Some((node, ask(shared, node, &Question::Traffic).await?)) };
-    let answers = join_all(shared.replication.responsive_peers().into_iter().map(ask_peer)).await;
-    answers.into_iter().flatten().chain([(shared.replication.node(), traffic_here(shared))]).collect()
+    let answers = join_all(shared.replication.peers.responsive_peers().into_iter().map(ask_peer)).await;
+    answers.into_iter().flatten().chain([(shared.replication.replicas.node(), traffic_here(shared))]).collect()
 }
 
 pub fn traffic_here(shared: &Shared) -> NodeTraffic {

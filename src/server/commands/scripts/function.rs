@@ -50,12 +50,12 @@ async fn answer(
     shared: &Arc<Shared>,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let libraries = || shared.replication.libraries();
+    let libraries = || shared.replication.settings.libraries();
     let is_change = matches!(
         command,
         FunctionCommand::Load | FunctionCommand::Delete | FunctionCommand::Flush | FunctionCommand::Restore
     );
-    if is_change && shared.replication.follow_status().await.is_some() {
+    if is_change && shared.replication.settings.follow_status().await.is_some() {
         return Err(WireError::Following.into());
     }
     match command {
@@ -172,7 +172,7 @@ async fn change(edit: LibraryEdit, shared: &Shared) -> Result<(), Failure> {
     let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.functions.changing.acquire()).await;
     let _turn = turn.map_err(|_| FunctionError::TooManyChanges)?;
     let repeat = if shared.config.cluster_enabled { Repeat::OncePerNode } else { Repeat::Refused };
-    let Err(failure) = shared.replication.change_libraries(edit, repeat).await else { return Ok(()) };
+    let Err(failure) = shared.replication.settings.change_libraries(edit, repeat).await else { return Ok(()) };
     let error = match failure {
         LibraryFailure::Level(current) => return Err(WireError::FeatureLevel { needed: CONFIG_LEVEL, current }.into()),
         LibraryFailure::NoQuorum(reason) => FunctionError::NoQuorum(reason),

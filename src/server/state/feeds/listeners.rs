@@ -169,7 +169,7 @@ impl RemoteListeners {
         drop(feeds);
         // § The echo tells the origin that every later change is reported.
         if starts_tracking {
-            self.replication.groups().iter().for_each(|group| group.observe_at_once());
+            self.replication.replicas.groups().iter().for_each(|group| group.observe_at_once());
         }
         self.send(&self.feeds.read()[&from], &answers);
     }

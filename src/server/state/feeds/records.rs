@@ -102,8 +102,8 @@ pub enum FeedItem<'a> {
 impl FeedHeader {
     /// Queues a record whose encoded items are `parts`. False if it is dropped.
     pub fn send(self, to: NodeId, parts: &[&[u8]], replication: &Replication) -> bool {
-        let header = self.encode(replication.node());
-        replication.send_record(to, &[&[&header[..]], parts].concat())
+        let header = self.encode(replication.replicas.node());
+        replication.peers.send_record(to, &[&[&header[..]], parts].concat())
     }
 
     fn encode(self, from: NodeId) -> Vec<u8> {

@@ -101,7 +101,7 @@ impl Shared {
 
     /// In plain mode, waits until the responsive peers know this node's subscriptions, trackers and monitors.
     pub async fn tell_peers(&self) {
-        if self.config.cluster_enabled || self.replication.topology().is_one_process() {
+        if self.config.cluster_enabled || self.replication.replicas.topology().is_one_process() {
             return;
         }
         let (ticket, mut echoed) = (self.relay.drawn.fetch_add(1, Ordering::AcqRel) + 1, self.relay.echoed.subscribe());

@@ -1,0 +1,85 @@
+//! Answers the questions of peers, other than Raft's, by handing each to the part that it concerns.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::raft::{Ask, answer_read_index};
+use crate::replication::parts::Replication;
+use crate::replication::peers::Question;
+
+/// Limit on the questions that are answered concurrently. Further ones are dropped, and their senders retry.
+const ANSWERED_AT_ONCE: usize = 64;
+/// Each follower of each group that is led here asks for one read index at a time.
+const READ_INDEXES_AT_ONCE: usize = 4096;
+/// A command that covers all nodes makes one question for each other proxy.
+const PROXY_QUESTIONS_AT_ONCE: usize = 1024;
+
+/// Answers peers' questions until the channel closes. They are answered concurrently, since most wait for a commit.
+pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc::Receiver<Question>) {
+    // Moves have their own limit, so that their many steps cannot crowd out the questions that decide their outcome.
+    let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+    // Proxies' questions also have their own limit, because the number of proxies grows with the applications.
+    let mut for_proxies = JoinSet::new();
+    while let Some(question) = questions.recv().await {
+        let Some(kind) = Ask::of_number(question.kind) else {
+            question.reply.send(&encode(&Err::<(), String>(format!("unknown question {}", question.kind))));
+            continue;
+        };
+        if kind == Ask::Server {
+            replication.peers.offer_server_question(question);
+            continue;
+        }
+        let (answering, count_max) = match kind {
+            Ask::Move | Ask::MovePart => (&mut steps, ANSWERED_AT_ONCE),
+            Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
+            Ask::Topology | Ask::Relay | Ask::SharesPassword => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
+            _ => (&mut others, ANSWERED_AT_ONCE),
+        };
+        while answering.try_join_next().is_some() {}
+        if answering.len() < count_max {
+            let replication = replication.clone();
+            answering.spawn(async move { question.reply.send(&answer(&replication, kind, &question.body).await) });
+        }
+    }
+}
+
+async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<u8> {
+    match kind {
+        Ask::Transfer => encode(&replication.moves.answer_transfer(body).await),
+        Ask::Propose => encode(&replication.meta.answer_proposal(body).await),
+        Ask::ProposePart => encode(&replication.meta.answer_proposal_part(body).await),
+        Ask::Commit => encode(&replication.members.answer_commit(body).await),
+        Ask::Join => encode(&replication.members.answer_join(body).await.map_err(|failure| failure.to_string())),
+        Ask::RolledBack => encode(&replication.members.hear_of_rollback(body)),
+        Ask::Acknowledged => encode(&replication.members.acknowledged(body)),
+        Ask::HasKey => encode(&Ok::<_, String>(replication.peers.key_state().key().is_some())),
+        Ask::Survey => encode(&replication.members.replica_reports()),
+        Ask::Config => encode(&replication.settings.answer_config(body).await),
+        Ask::Memory => encode(&replication.replicas.memory()),
+        Ask::Headroom => encode(&replication.reports.answer_headroom(body)),
+        Ask::History => encode(&*replication.replicas.space().history_seconds.lock()),
+        Ask::LedGroups => replication.reports.encoded_led_groups().await,
+        Ask::Move => replication.moves.answer_move(body).await,
+        Ask::MovePart => encode(&replication.moves.take_part(body)),
+        Ask::MemoryReport => replication.reports.hear_memory(body).await,
+        Ask::ReadIndex => answer_read_index(body, |group| replication.replicas.group(group)).await,
+        Ask::SlotLoads => replication.reports.encoded_slot_loads().await,
+        Ask::SlotRates => replication.reports.encoded_slot_rates(),
+        Ask::Topology => encode(&replication.proxy.answer_topology(body)),
+        Ask::Relay => encode(&replication.peers.pass_question_on(body).await),
+        Ask::SharesPassword => {
+            encode(&(postcard::from_bytes(body) == Ok(replication.peers.transport().password_digest())))
+        }
+        Ask::ChangeFollowing => encode(&replication.settings.change_following_here(body).await),
+        Ask::FollowStatus => encode(&replication.settings.follow_status_here()),
+        Ask::Server => unreachable!("the server layer answers it"),
+    }
+}
+
+fn encode<T: Serialize>(answer: &T) -> Vec<u8> {
+    postcard::to_stdvec(answer).expect("a text encodes")
+}

@@ -1,0 +1,109 @@
+//! Changes what decides the number of groups (`cluster/group_count.rs`): the operator's setting, and this node's mode.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cluster::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, Topology};
+use crate::random;
+use crate::replication::failure::Failure;
+use crate::replication::members::handle::Members;
+use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+impl Members {
+    /// Returns when the new count is logged and known here. The scheduler then makes or dissolves groups.
+    pub async fn set_groups(&self, count: GroupCount) -> Result<(), Failure> {
+        self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
+        let topology = self.replicas.newest_topology();
+        if topology.level() < CONFIG_LEVEL {
+            return Err(Failure::Refused(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
+        }
+        if self.settings.follow_status().await.is_some() {
+            return Err(Failure::Refused(
+                "the cluster follows a Redis, which needs one group: finish the migration first".to_owned(),
+            ));
+        }
+        if topology.is_paused() {
+            return Err(Failure::Refused(
+                "rebalancing is paused: run `kvorum cluster resume-rebalance` first".to_owned(),
+            ));
+        }
+        let request = random::draw_u64();
+        let op = MetaOp::SetGroups { request, count };
+        let mut planned = Topology::clone(&topology);
+        planned.apply(&op).map_err(|error| Failure::Refused(error.to_string()))?;
+        check_memory(&planned, &self.reports.memory_everywhere().await.into_values().collect::<Vec<_>>())?;
+        let no_quorum =
+            |reason| Failure::Later(format!("this needs a quorum of the meta group; nothing was changed ({reason})"));
+        self.settings.check_meta_quorum().await.map_err(no_quorum)?;
+        let unknown = |reason| {
+            Failure::Unknown(format!(
+                "the meta group did not confirm the change, so it may or may not happen ({reason})"
+            ))
+        };
+        self.meta.propose_anywhere(&op).await.map_err(unknown)?;
+        // A timeout is ignored: the change is committed even if this node's replica of the meta group is slow.
+        wait_until(CHANGE_WAIT_MAX, || self.replicas.topology().has_set_groups(request)).await;
+        Ok(())
+    }
+
+    /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
+    pub async fn record_mode(self: Arc<Self>, is_plain: bool) {
+        let (node, mut topologies) = (self.replicas.node(), self.replicas.newest_topologies());
+        let is_wrong =
+            |known: &Topology| known.level() >= CONFIG_LEVEL && known.plain_nodes().contains(&node) != is_plain;
+        while topologies.wait_for(|known| known.as_deref().is_some_and(is_wrong)).await.is_ok() {
+            if let Err(reason) = self.meta.propose_anywhere(&MetaOp::SetMode { node, is_plain }).await {
+                tracing::debug!(%reason, "the meta group has not logged this node's cluster-enabled yet");
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// § With more nodes than replicas, a different group count can put more data on one node, and that must not evict
+/// keys. `planned` has the new count but still the old groups. `memories` come from the nodes that answered.
+fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failure> {
+    let nodes = planned.staying().count().max(1);
+    let copies = nodes.min(planned.settings().replicas as usize);
+    // The fraction of all data that the fullest node holds.
+    let share = |groups: usize| (groups * copies).div_ceil(nodes) as f64 / groups as f64;
+    let (before, after) = (share(planned.groups().len()), share(planned.target_group_count()));
+    let mean_bytes = memories.iter().map(|memory| memory.used_bytes as f64).sum::<f64>() / memories.len() as f64;
+    let needed_bytes = (mean_bytes * nodes as f64 / copies as f64 * after) as u64;
+    match memories.iter().map(|memory| memory.max_bytes).filter(|bytes| *bytes > 0).min() {
+        Some(max_bytes) if after > before && needed_bytes > max_bytes => Err(Failure::Refused(format!(
+            "with {} group(s) a node would hold about {needed_bytes} bytes, and maxmemory is {max_bytes}: raise maxmemory \
+             or delete keys first",
+            planned.target_group_count()
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fixture_topology;
+
+    #[test]
+    fn a_count_is_refused_if_it_puts_more_than_maxmemory_on_a_node() {
+        for (nodes, count, used_bytes, max_bytes, fits) in [
+            (6, 1, 60, 100, false),
+            (6, 1, 40, 100, true),
+            (6, 1, 60, 0, true),
+            (6, 2, 99, 100, true),
+            // Every node holds all data anyway, and a full cache stays as full as it was.
+            (3, 1, 101, 100, true),
+        ] {
+            let mut planned = fixture_topology(nodes, 0, 3);
+            planned.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+            planned.apply(&MetaOp::SetGroups { request: 1, count: GroupCount::Fixed(count) }).unwrap();
+            let memories = vec![NodeMemory { used_bytes, max_bytes }; nodes];
+            assert_eq!(check_memory(&planned, &memories).is_ok(), fits, "{nodes} nodes, {count} groups, {used_bytes}");
+        }
+    }
+}

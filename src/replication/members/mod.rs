@@ -1,0 +1,29 @@
+//! Nodes that join, leave, move or come back.
+//!
+//! | subject | files |
+//! |---|---|
+//! | adding and removing servers | `joins`, `meeting`, `removal` |
+//! | listing proxies | `roster` |
+//! | the number of groups | `group_count` |
+//! | nodes at another address, and copies of a node | `addresses`, `copies` |
+//! | what changed while this node was away | `membership_discovery`, `ended_groups` |
+//! | replicas that have lost entries, or their memory | `rollback`, `recovery` |
+
+mod addresses;
+mod copies;
+mod ended_groups;
+mod group_count;
+mod handle;
+mod joins;
+mod meeting;
+mod membership_discovery;
+mod recovery;
+mod removal;
+mod rollback;
+mod roster;
+
+pub use copies::{check_no_copy, check_no_copy_over};
+pub(super) use handle::Members;
+pub use meeting::join_other;
+pub(super) use recovery::Recovery;
+pub use recovery::ReplicaReport;

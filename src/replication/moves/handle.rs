@@ -1,0 +1,42 @@
+//! The state that the moves share.
+
+use std::sync::Arc;
+
+use crate::cluster::GroupId;
+use crate::replication::long_messages::LongMessages;
+use crate::replication::meta::Meta;
+use crate::replication::peers::Peers;
+use crate::replication::replicas::Replicas;
+use crate::replication::routes::Routes;
+use crate::slot::Slot;
+
+/// Moving slots, leaderships and replicas. `rebalance/` decides what is to move.
+pub(crate) struct Moves {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) routes: Arc<Routes>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) meta: Arc<Meta>,
+    /// Pages that other leaders are sending here in parts.
+    pub(super) long_pages: LongMessages<(GroupId, Slot)>,
+    /// The setting `log-bytes-max`.
+    pub(super) log_bytes_max: u64,
+}
+
+impl Moves {
+    pub(in crate::replication) fn new(
+        replicas: &Arc<Replicas>,
+        routes: &Arc<Routes>,
+        peers: &Arc<Peers>,
+        meta: &Arc<Meta>,
+        log_bytes_max: u64,
+    ) -> Self {
+        Self {
+            replicas: replicas.clone(),
+            routes: routes.clone(),
+            peers: peers.clone(),
+            meta: meta.clone(),
+            long_pages: LongMessages::new(),
+            log_bytes_max,
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Talking to other nodes.
+//!
+//! | subject | files |
+//! |---|---|
+//! | sending questions and records, and receiving them | `handle`, `inbox`, `server_questions` |
+//! | who is linked to whom, and what peers report | `links`, `news` |
+//! | where peers are | `presence`, `discovered_peers`, `peer_ips` |
+//! | records and questions between two proxies | `relaying`, `arrivals` |
+
+mod arrivals;
+mod discovered_peers;
+mod handle;
+mod inbox;
+mod links;
+mod news;
+mod peer_ips;
+mod presence;
+mod relaying;
+mod server_questions;
+
+pub(super) use discovered_peers::{MemberList, Witness};
+pub(super) use handle::{CALL_ANSWER_WAIT_MAX, Contact, Peers, set_peers};
+pub use inbox::{PeerInbox, Question};
+pub(crate) use presence::check_resolvable;
+pub(super) use presence::{CALL_WAIT_MAX, call_with_presence, check_reachable};

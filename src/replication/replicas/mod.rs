@@ -1,0 +1,7 @@
+//! The replicas that run on this node, the topology, and the memory that they take.
+
+mod handle;
+mod memory;
+
+pub(super) use handle::{Basis, Replicas, all_groups};
+pub(super) use memory::MEASURE_INTERVAL;

@@ -1,0 +1,44 @@
+//! The state that the reports share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::cluster::GroupId;
+use crate::replication::meta::Meta;
+use crate::replication::peers::Peers;
+use crate::replication::replicas::Replicas;
+use crate::replication::reports::stalls::GroupProgress;
+use crate::replication::routes::Routes;
+use crate::replication::settings::ClusterSettings;
+
+/// Figures about the cluster, for operators, the scheduler and the memory limit.
+pub(crate) struct Reports {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) routes: Arc<Routes>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) meta: Arc<Meta>,
+    pub(super) settings: Arc<ClusterSettings>,
+    /// The replication progress of the groups that this node leads.
+    pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
+}
+
+impl Reports {
+    pub(in crate::replication) fn new(
+        replicas: &Arc<Replicas>,
+        routes: &Arc<Routes>,
+        peers: &Arc<Peers>,
+        meta: &Arc<Meta>,
+        settings: &Arc<ClusterSettings>,
+    ) -> Self {
+        Self {
+            replicas: replicas.clone(),
+            routes: routes.clone(),
+            peers: peers.clone(),
+            meta: meta.clone(),
+            settings: settings.clone(),
+            progress: ArcSwap::default(),
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Figures about the cluster.
+//!
+//! | for | files |
+//! |---|---|
+//! | operators | `status`, `led_groups`, `stalls` |
+//! | the scheduler | `led_groups`, `slot_loads` |
+//! | eviction, and the admission of writes | `memory_reports`, `headroom_polls` |
+
+mod handle;
+mod headroom_polls;
+mod led_groups;
+mod memory_reports;
+mod slot_loads;
+mod stalls;
+mod status;
+
+pub(super) use handle::Reports;
+pub use led_groups::LedGroup;
+pub use slot_loads::SlotLoad;

@@ -1,0 +1,143 @@
+//! Starts, ends and reports the following of a Redis from any node, by asking the leader of the cluster's only group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::cluster::FollowStatus;
+use crate::command::OpCode;
+use crate::raft::{Ask, FollowFence, FollowOp, FollowSource, Group};
+use crate::replication::failure::Failure;
+use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
+use crate::replication::routes::Route;
+use crate::replication::settings::cluster_config::ClusterSettings;
+use crate::slot::KeySlot;
+
+pub(in crate::replication) const AWAITS_SOURCE: &str =
+    "the cluster has not loaded the snapshot of the Redis that it follows";
+const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A change to the following of a Redis. Each change is idempotent.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum FollowChange {
+    Start(FollowSource),
+    /// Like `Start`, but ignored if the cluster has ever followed. § A line left in redis.conf must not undo the
+    /// cut-over.
+    StartOnce(FollowSource),
+    End,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum FollowError {
+    #[error("only a cluster with one group can follow a Redis; run `kvorum cluster set-groups 1` first")]
+    SeveralGroups,
+    #[error("this cluster has keys or functions, which following would delete; run FLUSHALL and FUNCTION FLUSH first")]
+    NotEmpty,
+    #[error("following a Redis needs feature level 3; upgrade all nodes first")]
+    Level,
+    #[error("no leader has confirmed the change, so it may or may not happen; try again")]
+    Unknown,
+}
+
+impl ClusterSettings {
+    pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowError> {
+        if self.replicas.newest_topology().level() < OpCode::FOLLOW.level() {
+            return if matches!(change, FollowChange::End) { Ok(()) } else { Err(FollowError::Level) };
+        }
+        let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_stdvec(change).expect("texts encode"));
+        let generation = loop {
+            let outcome = match self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
+                Some(outcome) => outcome,
+                None => self.change_following_here(&body).await,
+            };
+            if outcome != Err(FollowError::Unknown) || Instant::now() > deadline {
+                break outcome?;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
+        // Wait for the local replica, because the next ROLE on this node reads from it.
+        let is_known = |group: Arc<Group>| group.read_following(|following| following.generation) >= generation;
+        wait_until(STATUS_WAIT_MAX, || self.first_replica().is_none_or(is_known)).await;
+        Ok(())
+    }
+
+    /// `None` if the cluster follows nothing. A node whose replica has replayed its log knows that without asking.
+    pub async fn follow_status(&self) -> Option<FollowStatus> {
+        let informed = self.first_replica().filter(|group| group.state().has_replayed());
+        let may_follow = informed.map_or(self.replicas.topology().groups().len() == 1, |group| group.is_following());
+        if !may_follow {
+            return None;
+        }
+        self.ask_leader(Ask::FollowStatus, &[], STATUS_WAIT_MAX).await.unwrap_or_else(|| self.follow_status_here())
+    }
+
+    /// Fails while reads get `LOADING` because the source's snapshot is missing. It works on a node without a replica
+    /// too, which asks the leader.
+    pub async fn check_source_loaded(&self) -> Result<(), Failure> {
+        let lacks_snapshot = match self.first_replica() {
+            Some(group) => group.lacks_snapshot(),
+            None => self.follow_status().await.is_some_and(|status| status.replication_id.is_empty()),
+        };
+        if lacks_snapshot { Err(Failure::Later(AWAITS_SOURCE.to_owned())) } else { Ok(()) }
+    }
+
+    pub fn follow_status_here(&self) -> Option<FollowStatus> {
+        self.first_replica()?.follow_status()
+    }
+
+    /// Makes the change as the group's leader. Returns the generation that includes it.
+    pub(in crate::replication) async fn change_following_here(&self, body: &[u8]) -> Result<u64, FollowError> {
+        let (Route::Local(group), Ok(change)) = (self.routes.route(first_key_slot()), postcard::from_bytes(body))
+        else {
+            return Err(FollowError::Unknown);
+        };
+        group.read_index().await.map_err(|_| FollowError::Unknown)?;
+        let known = group.read_following(Clone::clone);
+        let op = match change {
+            FollowChange::End if known.source.is_some() => FollowOp::End,
+            FollowChange::StartOnce(source) if known.generation == 0 => FollowOp::Start(source),
+            FollowChange::Start(source) if known.source.as_ref() != Some(&source) || known.failure.is_some() => {
+                FollowOp::Start(source)
+            }
+            FollowChange::Start(_) | FollowChange::StartOnce(_) | FollowChange::End => return Ok(known.generation),
+        };
+        if known.source.is_none() {
+            self.check_vacant(&group)?;
+        }
+        let fence = FollowFence::Operator { generation: known.generation };
+        let is_applied = group.submit_following(BytesMut::new(), op, fence).await;
+        is_applied.then(|| group.read_following(|following| following.generation)).ok_or(FollowError::Unknown)
+    }
+
+    fn check_vacant(&self, group: &Group) -> Result<(), FollowError> {
+        let topology = self.replicas.newest_topology();
+        if self.replicas.level() < OpCode::FOLLOW.level() {
+            Err(FollowError::Level)
+        } else if topology.groups().len() > 1 || topology.target_group_count() > 1 {
+            Err(FollowError::SeveralGroups)
+        } else if group.keyspace().counters().keys > 0 || topology.libraries().iter().next().is_some() {
+            Err(FollowError::NotEmpty)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// This node's replica of the group that would follow.
+    fn first_replica(&self) -> Option<Arc<Group>> {
+        self.replicas.group(self.routes.group_of(first_key_slot())?)
+    }
+
+    /// Asks the leader of the group that would follow. `None` unless another node leads it and answers.
+    async fn ask_leader<T: serde::de::DeserializeOwned>(&self, kind: Ask, body: &[u8], wait: Duration) -> Option<T> {
+        let leader = self.routes.leader_of(first_key_slot())?;
+        postcard::from_bytes(&self.peers.ask(leader, kind, body, wait).await.ok()?).ok()
+    }
+}
+
+fn first_key_slot() -> KeySlot {
+    KeySlot::new(0).expect("0 is a key slot")
+}
