@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::clock::Timestamp;
+use crate::cluster::move_jobs::JobStep;
 
 const ON_REQUEST: &str = "an operator asked for it";
 /// The most events kept in the topology, which is copied and written to disk at every change.
@@ -31,103 +32,6 @@ pub struct Event {
     pub what: String,
     /// Empty if `what` needs no reason.
     pub why: String,
-}
-
-/// The prefix of the reason when an operator names the slots to move; the slots follow it. Such moves always start a
-/// job of their own.
-pub const SLOTS_NAMED: &str = "an operator named slot(s) ";
-const MOVES_BEGIN: &str = " slot(s) are to move from group ";
-const MOVES_GIVEN_UP: &str = " slot(s) stay in ";
-const MOVES_END: &str = " slots, and no more are on the way to it";
-
-/// Batches of moves that follow each other within this time belong to the same job.
-const JOB_PAUSE_MS_MAX: i64 = 10_000;
-
-/// Appends `event`, or merges it into an earlier event of the same job.
-///
-/// The scheduler moves slots in batches, while redis-cli moves them, and a cancellation aborts them, one by one. Moves
-/// to the same group for the same reason form a *job*. A job is recorded as one event, with the total number of slots
-/// and the time and reason of its start. Its end is recorded once as well.
-pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
-    match beginning_of(events, &event) {
-        Some(at) => {
-            (events[at].what, events[at].epoch) = (summed(&events[at].what, &event.what), event.epoch);
-            let to = ends(&event.what).map(|(_, to)| to);
-            if let Some(end) = (at..events.len()).rfind(|end| to.is_some() && filled(&events[*end].what) == to) {
-                events.remove(end);
-            }
-        }
-        None => events.push_back(event),
-    }
-}
-
-/// The index of the earlier event whose job `event` continues, if there is one.
-fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
-    let (_, rest) = counted(&event.what)?;
-    let Some((from, to)) = ends(rest) else {
-        let mut given_up = (0..events.len()).rev().take_while(|at| events[*at].what.contains(MOVES_GIVEN_UP));
-        return given_up.find(|at| events[*at].what.ends_with(rest) && events[*at].why == event.why);
-    };
-    let last = events.iter().rfind(|other| counted(&other.what).is_some() || filled(&other.what).is_some())?;
-    if event.at.as_ms().saturating_sub(last.at.as_ms()) > JOB_PAUSE_MS_MAX || event.why.starts_with(SLOTS_NAMED) {
-        return None;
-    }
-    // Replicas and leaderships move at the same time as slots, so their events do not end a job. Any other event does.
-    let is_beside =
-        |what: &str| what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved");
-    // If a group both receives and gives slots, the order of the moves matters and they are not merged.
-    let is_among = |group: &str, sources: &str| sources.split(", ").any(|source| source == group);
-    let leave_others =
-        |what: &str| ends(what).is_some_and(|(gives, gets)| !is_among(to, gives) && !is_among(gets, from));
-    let goes_on =
-        |other: &Event| is_beside(&other.what) || leave_others(&other.what) && kind(&other.why) == kind(&event.why);
-    let mut part = (0..events.len()).rev().take_while(|at| goes_on(&events[*at]));
-    let at = part.find(|at| ends(&events[*at].what).is_some_and(|(_, theirs)| theirs == to))?;
-    // Events are not merged across an idle period.
-    let rested = |next: usize| {
-        let paused = events[next].at.as_ms().saturating_sub(events[next - 1].at.as_ms()) > JOB_PAUSE_MS_MAX;
-        paused && filled(&events[next - 1].what).is_some()
-    };
-    (!(at + 1..events.len()).any(rested)).then_some(at)
-}
-
-/// Merges the texts of two events of the same job.
-fn summed(first: &str, next: &str) -> String {
-    let [(count, rest), (more, _)] = [first, next].map(|what| counted(what).unwrap_or_default());
-    let count = count.saturating_add(more);
-    let (Some((sources, to)), Some((others, _))) = (ends(first), ends(next)) else { return format!("{count}{rest}") };
-    let sources = sources.split(", ").chain(others.split(", ")).filter_map(|group| group.parse().ok());
-    begun(count, &sources.map(GroupId).collect(), to)
-}
-
-fn begun(count: usize, sources: &BTreeSet<GroupId>, to: impl std::fmt::Display) -> String {
-    let sources: Vec<String> = sources.iter().map(GroupId::to_string).collect();
-    format!("{count}{MOVES_BEGIN}{} to group {to}", sources.join(", "))
-}
-
-/// Parses the source groups and the target group from the text of an event that starts moves.
-fn ends(what: &str) -> Option<(&str, &str)> {
-    what.split_once(MOVES_BEGIN)?.1.split_once(" to group ")
-}
-
-/// Splits the text of an event that starts or aborts moves into the number of slots and the rest.
-fn counted(what: &str) -> Option<(usize, &str)> {
-    let at = [MOVES_BEGIN, MOVES_GIVEN_UP].into_iter().find_map(|text| what.find(text))?;
-    Some((what[..at].parse().ok()?, &what[at..]))
-}
-
-/// The part of a reason that identifies a job: the text before its first number. A reason that names a group to be
-/// dissolved is kept whole, because each such group is a separate job.
-fn kind(why: &str) -> &str {
-    if why.ends_with("dissolved") {
-        return why;
-    }
-    why.split(|letter: char| letter.is_ascii_digit()).next().unwrap_or_default()
-}
-
-/// Parses the group from the text of an event which says that all slots have arrived there.
-fn filled(what: &str) -> Option<&str> {
-    what.strip_suffix(MOVES_END)?.split(' ').nth(1)
 }
 
 /// Formats groups as the subject of a sentence: "group 1 is", "groups 1, 2 are".
@@ -297,7 +201,7 @@ impl Topology {
     fn started(&self, before: &Self, to: GroupId) -> String {
         let fresh: Vec<(MoveId, &Move)> = self.moves().filter(|(id, _)| *id >= before.next_move()).collect();
         let sources: BTreeSet<GroupId> = fresh.iter().map(|(_, moved)| moved.from).collect();
-        begun(fresh.len(), &sources, to)
+        JobStep::Begin { count: fresh.len(), from: sources, to }.to_string()
     }
 
     /// The event for an aborted move. `None` if the move will be retried, which operators need not know.
@@ -313,14 +217,14 @@ impl Topology {
         } else {
             "an operator cancelled it or wants the slot moved otherwise; if none did, the new group is short of disk space"
         };
-        Some((format!("1{MOVES_GIVEN_UP}group {from}: moving to group {to} is given up"), why))
+        Some((JobStep::GiveUp { count: 1, from: *from, to: *to }.to_string(), why))
     }
 
     /// The event for the end of the moves to a group. `None` while another slot is still moving to that group.
     fn ended(&self, before: &Self, id: MoveId) -> Option<String> {
         let to = before.slot_move(id)?.to;
         let is_last = !self.moves().any(|(_, other)| other.to == to);
-        is_last.then(|| format!("group {to} has {}{MOVES_END}", self.slots_of(to).count()))
+        is_last.then(|| JobStep::End { to, slot_count: self.slots_of(to).count() }.to_string())
     }
 
     /// The event for an absence note. `None` for intermediate notes, which only tell a new meta leader how long the
@@ -365,70 +269,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_of_one_job_are_told_once_with_the_time_and_reason_of_the_first() {
-        let mut events = VecDeque::new();
-        let mut tell = |second: i64, what: String| {
-            let why = if what.contains(MOVES_BEGIN) { format!("it has {second} %") } else { String::new() };
-            note(&mut events, Event { at: Timestamp(second * 1000), epoch: Epoch(0), what, why });
-        };
-        for (second, count, from, to) in [(0, 32, 3, 1), (2, 20, 3, 2), (4, 9, 4, 1), (60, 1, 3, 1), (62, 2, 3, 2)] {
-            tell(second, begun(count, &[GroupId(from)].into(), to));
-            if second == 2 {
-                tell(second, "group 3 has left a:1".to_owned());
-            }
-            tell(second + 1, format!("group {to} has {count}{MOVES_END}"));
-        }
-        (0..2).for_each(|_| tell(64, "1 slot(s) stay in group 3: moving to group 1 is given up".to_owned()));
-        tell(65, begun(5, &[GroupId(3)].into(), 1));
-        let line = |event: &Event| format!("{} {} {}", event.at.0 / 1000, event.what.replace(MOVES_END, ""), event.why);
-        let story = [
-            "0 41 slot(s) are to move from group 3, 4 to group 1 it has 0 %",
-            "2 20 slot(s) are to move from group 3 to group 2 it has 2 %",
-            "2 group 3 has left a:1 ",
-            "3 group 2 has 20 ",
-            "5 group 1 has 9 ",
-            "60 1 slot(s) are to move from group 3 to group 1 it has 60 %",
-            "61 group 1 has 1 ",
-            "62 2 slot(s) are to move from group 3 to group 2 it has 62 %",
-            "63 group 2 has 2 ",
-            "64 2 slot(s) stay in group 3: moving to group 1 is given up ",
-            "65 5 slot(s) are to move from group 3 to group 1 it has 65 %",
-        ];
-        assert_eq!(events.iter().map(line).collect::<Vec<_>>(), story);
-    }
-
-    #[test]
-    fn moves_there_and_back_and_those_that_an_operator_named_are_told_each() {
-        for (why, ways) in
-            [("asked", [(1, 2), (2, 1), (1, 2)]), ("asked", [(2, 1), (2, 4), (4, 1)]), (SLOTS_NAMED, [(1, 2); 3])]
-        {
-            let mut events = VecDeque::new();
-            for (from, to) in ways {
-                let what = begun(1, &[GroupId(from)].into(), to);
-                note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what, why: why.to_owned() });
-            }
-            assert_eq!(events.len(), 3, "{events:?}");
-        }
-    }
-
-    #[test]
-    fn slots_of_two_groups_that_are_dissolved_are_not_told_as_one_job() {
-        let mut events = VecDeque::new();
-        for from in [2, 2, 4] {
-            let (what, why) = (begun(1, &[GroupId(from)].into(), 1), format!("group {from} is to be dissolved"));
-            note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what, why });
-        }
-        assert_eq!(events.len(), 2, "{events:?}");
-    }
-
-    #[test]
     fn older_events_are_archived_within_a_bound_and_reasons_are_short_lines() {
         let why = bounded(&"a\nü".repeat(200));
         assert!(why.len() <= REASON_BYTES_MAX && !why.contains('\n'));
         let (mut topology, mut archive) = (crate::cluster::fixture_topology(3, 3, 3), VecDeque::new());
         let count = (RECENT_COUNT_MAX + ARCHIVED_COUNT_MAX + 44) as u64;
         for epoch in (0..count).map(Epoch) {
-            note(&mut topology.events, Event { at: Timestamp(0), epoch, what: String::new(), why: String::new() });
+            topology.events.push_back(Event { at: Timestamp(0), epoch, what: String::new(), why: String::new() });
             topology.archive_events(&mut archive);
         }
         assert_eq!(topology.events.len(), RECENT_COUNT_MAX);

@@ -1,5 +1,4 @@
-//! The ops that the meta group logs, and their effect on the topology. Applying them is deterministic: every node
-//! applies the same entries in the same order and must end with the same bytes.
+//! The ops that the meta group logs, their outcomes and their errors. `meta_apply.rs` applies them.
 //!
 //! A proposer that saw no outcome tries again, so an op may be logged twice. An op that finds its effect already in the
 //! topology changes nothing: it succeeds as `Unchanged`, or is refused as outdated.
@@ -9,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
-    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, Topology,
-    UserChange, WantedSettings, ZONE_LEVEL, events,
+    Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
+    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange, WantedSettings,
+    ZONE_LEVEL,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -19,7 +18,6 @@ use crate::cluster::last_backup::LAST_BACKUP_LEVEL;
 use crate::cluster::orders::ORDER_LEVEL;
 use crate::cluster::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
 use crate::cluster::topology::NODE_COUNT_MAX;
-use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// One entry of the meta group. New variants go to the end: postcard numbers them in order.
@@ -384,220 +382,5 @@ impl MetaOp {
     /// Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
         postcard::from_bytes(bytes)
-    }
-}
-
-/// Applies one entry to the meta group's state, which has no topology before the first entry, and records the entry's
-/// event. `at` is the entry's time.
-pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> Result<MetaOutcome, MetaError> {
-    let before = state.clone();
-    let outcome = match (state.as_mut(), op) {
-        (None, MetaOp::Found(plan)) => {
-            *state = Some(plan.topology().clone());
-            MetaOutcome::Founded
-        }
-        (None, _) => return Err(MetaError::NotFounded),
-        (Some(topology), op) => topology.apply(op)?,
-    };
-    if let Some(topology) = state.as_mut().filter(|_| outcome != MetaOutcome::Unchanged) {
-        let before = before.as_ref().unwrap_or(topology);
-        if let Some(event) = topology.event_of(before, op, &outcome, at) {
-            events::note(&mut topology.events, event);
-        }
-    }
-    Ok(outcome)
-}
-
-impl Topology {
-    /// Applies one entry. Every change raises the epoch by one; an error or `Unchanged` leaves everything as it was.
-    pub fn apply(&mut self, op: &MetaOp) -> Result<MetaOutcome, MetaError> {
-        let outcome = match op {
-            MetaOp::Found(plan) if plan.topology().cluster_id == self.cluster_id => MetaOutcome::Unchanged,
-            MetaOp::Found(_) => return Err(MetaError::AlreadyFounded(self.cluster_id)),
-            MetaOp::Join { node, info, settings } => self.join(*node, info, *settings)?,
-            MetaOp::UpdateAddress { node, info } => self.update_address(*node, info)?,
-            MetaOp::Forget { node } => self.forget(*node)?,
-            MetaOp::Place { epoch, group, remove, add, why: _ } => {
-                self.check_epoch(*epoch).and_then(|()| self.place(*group, *remove, *add))?
-            }
-            MetaOp::Prefer { epoch, group, replica, why: _ } => {
-                self.check_epoch(*epoch).and_then(|()| self.prefer(*group, *replica))?
-            }
-            MetaOp::Departed { group, replica } => self.departed(*group, *replica)?,
-            MetaOp::Absent { node, counted_ms, given_up } => {
-                self.note_absence(*node, Absence { counted_ms: *counted_ms, given_up: *given_up })?
-            }
-            MetaOp::Drain { node, successor, gone } => self.drain(*node, *successor, *gone)?,
-            MetaOp::PauseRebalance => self.set_paused(true),
-            MetaOp::ResumeRebalance => self.set_paused(false),
-            MetaOp::StartMoves { first, to, slots, why: _, by_hand } => {
-                self.start_moves(*first, *to, slots, *by_hand)?
-            }
-            MetaOp::CommitMove { id } => self.commit_move(*id)?,
-            MetaOp::AbortMove { id, again } => self.abort_move(*id, *again)?,
-            MetaOp::FinishMove { id, end } => self.finish_move(*id, *end)?,
-            MetaOp::MakeGroup { epoch, homes, why: _ } => {
-                self.check_epoch(*epoch).and_then(|()| self.add_group(homes))?
-            }
-            MetaOp::Dissolve { epoch, group, why: _ } => {
-                self.check_epoch(*epoch).and_then(|()| self.dissolve(*group))?
-            }
-            MetaOp::EvenSlots => self.ask_for_evening(),
-            MetaOp::ConfirmMove { id } => self.confirm_move(*id)?,
-            MetaOp::RaiseLevel { level } => self.raise_level(*level),
-            MetaOp::Led { epoch, node, groups } => {
-                self.check_epoch(*epoch)?;
-                self.node(*node).ok_or(MetaError::UnknownNode(*node))?;
-                self.check_known(groups)?
-            }
-            MetaOp::Leaderless { epoch, groups } => self.check_epoch(*epoch).and_then(|()| self.check_known(groups))?,
-            MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.keep(*group, *replica, *instead)?
-            }
-            MetaOp::Stay { node } => self.stay(*node)?,
-            MetaOp::Configure(change) => self.configure(change)?,
-            MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
-            MetaOp::ChangeUsers(change) => self.change_users(change)?,
-            MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
-            MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
-            MetaOp::OfferKey(key) => self.offer_key(*key),
-            MetaOp::RequireKey { epoch } => self.require_key(*epoch)?,
-            MetaOp::LoseReplicas { node, below } => self.lose_replicas(*node, *below)?,
-            MetaOp::FenceGroup { epoch, group } => self.check_epoch(*epoch).and_then(|()| self.fence_group(*group))?,
-            MetaOp::ResetGroup { group, homes } => self.reset_group(*group, homes)?,
-            MetaOp::WriteOff { node } => self.write_off(*node)?,
-            MetaOp::GiveUpGroups { groups, dead } => self.give_up_groups(groups, dead),
-            MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
-            MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
-            MetaOp::RecordBackup { at } => self.record_backup(*at),
-            MetaOp::SetZone { node, zone } => self.set_zone(*node, zone)?,
-            MetaOp::Order { request, order } => return self.carry_out(*request, *order),
-        };
-        if outcome != MetaOutcome::Unchanged {
-            self.epoch = Epoch(self.epoch.0 + 1);
-            assert_eq!(self.validate(), Ok(()), "a meta entry must leave a consistent topology");
-        }
-        Ok(outcome)
-    }
-
-    fn join(&mut self, node: NodeId, info: &NodeInfo, settings: WantedSettings) -> Result<MetaOutcome, MetaError> {
-        if self.nodes.contains_key(&node) {
-            // A late duplicate. Its address may be older than the registered address, so it is ignored.
-            return Ok(MetaOutcome::Unchanged);
-        }
-        if self.forgotten.contains(&node) {
-            return Err(MetaError::WasForgotten(node));
-        }
-        self.check_wanted(settings)?;
-        let old = self.node_at(&info.address());
-        if old.is_none() && self.nodes.len() == NODE_COUNT_MAX {
-            return Err(MetaError::ClusterFull);
-        }
-        // § A wiped node joins as a new member, never as its previous incarnation. All its replicas get fresh ids,
-        // because the votes and entries that belong to the old ids are gone.
-        let replicas = old.map(|old| self.replace_replicas(old, node)).unwrap_or_default();
-        if let Some(old) = old {
-            self.remove_node(old);
-        }
-        let meta = self.draw_meta_replica_id();
-        self.meta.insert(meta, node);
-        self.nodes.insert(node, info.clone());
-        Ok(match old {
-            Some(old) => MetaOutcome::Replaced { old, meta, replicas },
-            None => MetaOutcome::Joined { meta },
-        })
-    }
-
-    /// Moves every data replica of `old` to a fresh id on `new`.
-    pub(super) fn replace_replicas(&mut self, old: NodeId, new: NodeId) -> BTreeMap<GroupId, ReplicaId> {
-        let replaced: Vec<(GroupId, ReplicaId)> = self.replicas_on(old).collect();
-        let mut fresh_ids = BTreeMap::new();
-        for (group, stale) in replaced {
-            let fresh = self.draw_replica_id();
-            let info = self.groups.get_mut(&group).expect("replicas_on lists groups that exist");
-            // A departing replica is dropped and not replaced.
-            if info.departing.remove(&stale).is_none() {
-                info.replace_replica(stale, fresh, new);
-                fresh_ids.insert(group, fresh);
-            }
-        }
-        self.name_initializers();
-        fresh_ids
-    }
-
-    fn update_address(&mut self, node: NodeId, info: &NodeInfo) -> Result<MetaOutcome, MetaError> {
-        let registered = self.nodes.get(&node).ok_or(MetaError::UnknownNode(node))?;
-        if registered == info {
-            return Ok(MetaOutcome::Unchanged);
-        }
-        let holder = self.node_at(&info.address()).filter(|holder| *holder != node);
-        let moved_on = holder.map(|holder| (holder, NodeInfo::unknown(holder, info)));
-        // § Refuse to put two nodes at one address. The topology would be invalid, and no node could apply the entry.
-        if let Some((holder, unknown)) = &moved_on
-            && (unknown.address() == info.address() || self.node_at(&unknown.address()).is_some())
-        {
-            return Err(MetaError::AddressTaken { address: info.address(), holder: *holder });
-        }
-        self.nodes.insert(node, info.clone());
-        self.nodes.extend(moved_on);
-        Ok(MetaOutcome::AddressUpdated)
-    }
-
-    fn forget(&mut self, node: NodeId) -> Result<MetaOutcome, MetaError> {
-        if self.forgotten.contains(&node) {
-            return Ok(MetaOutcome::Unchanged);
-        }
-        if !self.nodes.contains_key(&node) {
-            return Err(MetaError::UnknownNode(node));
-        }
-        let held = self.replicas_on(node).next().filter(|_| !planted::is(Bug::ForgottenWithReplicas));
-        if let Some((group, _)) = held {
-            return Err(MetaError::HoldsReplica { node, group });
-        }
-        // The node's removal was cancelled after this op was planned.
-        if !self.draining.contains_key(&node) {
-            return Err(MetaError::Stays(node));
-        }
-        if self.nodes.len() == 1 {
-            return Err(MetaError::LastNode);
-        }
-        self.remove_node(node);
-        Ok(MetaOutcome::Forgotten)
-    }
-
-    fn remove_node(&mut self, node: NodeId) {
-        self.nodes.remove(&node);
-        self.meta.retain(|_, home| *home != node);
-        self.absent.remove(&node);
-        self.draining.remove(&node);
-        self.group_policy.plain_nodes.remove(&node);
-        self.losses.written_off.remove(&node);
-        self.zones.set(node, "");
-        for draining in self.draining.values_mut() {
-            draining.successor = draining.successor.filter(|new| *new != node);
-        }
-        self.forgotten.insert(node);
-    }
-}
-
-impl GroupInfo {
-    fn replace_replica(&mut self, stale: ReplicaId, fresh: ReplicaId, home: NodeId) {
-        self.replicas.remove(&stale);
-        self.replicas.insert(fresh, home);
-        if self.preferred == stale {
-            self.preferred = fresh;
-        }
-    }
-
-    /// Passes the initializer's role to another founding replica if the current initializer is replaced or absent. This
-    /// matters only if the group has not been initialized yet.
-    ///
-    /// § If no founding replica is left, the initializer stays as it was: the group's data is lost, and the group must
-    /// not be initialized again as if it were new.
-    pub(super) fn name_initializer(&mut self, is_away: impl Fn(NodeId) -> bool) {
-        let left = self.founding.iter().filter(|(replica, _)| self.replicas.contains_key(replica));
-        let best = left.min_by_key(|(replica, home)| (is_away(**home), **replica != self.initializer));
-        self.initializer = best.map_or(self.initializer, |(replica, _)| *replica);
     }
 }

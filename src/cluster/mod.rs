@@ -19,8 +19,10 @@ mod last_backup;
 mod libraries;
 mod losses;
 mod meta;
+mod meta_apply;
 #[cfg(test)]
 mod meta_tests;
+mod move_jobs;
 mod moves;
 #[cfg(test)]
 mod moves_tests;
@@ -40,7 +42,7 @@ mod zones;
 
 pub use changes::{Absence, Draining};
 pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
-pub use events::{Event, SLOTS_NAMED};
+pub use events::Event;
 #[cfg(test)]
 pub(crate) use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
@@ -59,7 +61,9 @@ pub use libraries::{
     StoredFunction, StoredLibrary,
 };
 pub(crate) use losses::DISK_RESET_LEVEL;
-pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
+pub use meta::{MetaError, MetaOp, MetaOutcome};
+pub use meta_apply::apply_meta;
+pub use move_jobs::SLOTS_NAMED;
 #[cfg(test)]
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
