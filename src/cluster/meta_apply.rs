@@ -21,7 +21,15 @@ pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> R
             MetaOutcome::Founded
         }
         (None, _) => return Err(MetaError::NotFounded),
-        (Some(topology), op) => topology.apply(op)?,
+        (Some(topology), op) => {
+            let outcome = topology.apply(op);
+            let has_changed = outcome.as_ref().is_ok_and(|outcome| *outcome != MetaOutcome::Unchanged);
+            debug_assert!(
+                has_changed || before.as_ref() == Some(topology),
+                "{outcome:?} must leave the topology as it was"
+            );
+            outcome?
+        }
     };
     if let Some(topology) = state.as_mut().filter(|_| outcome != MetaOutcome::Unchanged) {
         let before = before.as_ref().unwrap_or(topology);

@@ -44,6 +44,10 @@ pub enum Step {
 /// The next step from the current membership towards `desired`. `reachable` holds the leader's node and the nodes that
 /// it is connected to.
 pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Step {
+    debug_assert!(
+        desired.learners.keys().all(|replica| !desired.voters.contains_key(replica)),
+        "a replica has one role"
+    );
     let wanted = desired.voters.iter().chain(&desired.learners);
     if let Some((replica, node)) = wanted.clone().filter(|(replica, _)| !status.members.contains_key(replica)).min() {
         // § Replica ids are issued in order and never reused. If a missing replica's id is below a member's, a topology

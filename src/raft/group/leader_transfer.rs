@@ -108,6 +108,7 @@ pub fn turns(
     leaderships: &Leaderships,
     late: &Late,
 ) -> Vec<ReplicaId> {
+    debug_assert!(heirs.is_sorted_by_key(|(heir, _)| *heir), "all replicas must arrive at the same order");
     let mut order = heirs.to_vec();
     let first = group.0 as usize % order.len().max(1);
     order.rotate_left(first);

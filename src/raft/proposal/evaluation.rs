@@ -140,6 +140,7 @@ impl<'a> Evaluation<'a> {
         // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
         let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, fitting, is_brief } = lent;
+        debug_assert!(blocked.is_sorted(), "blocked key slots are searched by bisection");
         scratch.begin_entry(entry.seq);
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {

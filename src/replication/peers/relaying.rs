@@ -104,6 +104,7 @@ impl Peers {
         outgoing.last_number += 1;
         let (number, mut by_server) = (outgoing.last_number, BTreeMap::<NodeId, Vec<_>>::new());
         for (_, path) in outgoing.paths.iter_mut().filter(|(proxy, _)| is_for(**proxy)) {
+            debug_assert!(!path.servers.is_empty(), "a path without servers is removed");
             let previous = std::mem::replace(&mut path.last_number, number);
             path.servers.iter().for_each(|server| by_server.entry(*server).or_default().push((path.tag, previous)));
         }
