@@ -31,7 +31,7 @@
 //! | `proxy_router` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
 //! | `answers` | peers | answers their questions |
 //! | `peers/peer_ips` | connections | stores the IP addresses of peers |
-//! | `settings/cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
+//! | `settings/cluster_config` (two) | topologies, a timer | applies cluster-wide settings; logs changed flags |
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
