@@ -10,6 +10,7 @@ use kvorum::slot::{KeySlot, SLOT_COUNT};
 
 use super::disks::Disk;
 use super::harness::{Cluster, ClusterClient, Node, Reply, eventually};
+use super::large_data::{largest_snapshot, take_snapshot};
 use super::moves::{place, start_move};
 use crate::host::VIOLATION;
 
@@ -195,6 +196,25 @@ fn a_disk_that_the_log_alone_has_filled_is_cleared_of_it() {
     writer.read_all();
     assert!(cluster.nodes.iter().any(|node| node.log().contains("the disk is full")), "it never was");
     drop(disks);
+}
+
+/// The disk holds two snapshots, but not twice as much log beside them.
+#[test]
+fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_room_for_that() {
+    let flags = ["--groups", "1", "--log-segment-bytes", "1mb", "--log-bytes-max", "2mb", "--disk-free-min", "4mb"];
+    let Some((cluster, _disks)) = start_with(1, "174m", &flags) else { return };
+    let (node, value) = (&cluster.nodes[0], "x".repeat(500_000));
+    let write = |count| {
+        for key in 0..count {
+            assert_eq!(node.ask(&["SET", &format!("key:{key}"), &value]).text(), "OK", "{}", node.log());
+        }
+    };
+    write(84);
+    let before = take_snapshot(node);
+    // Less than the data, so on a large disk no snapshot would be due.
+    write(80);
+    eventually(WAIT, || format!("a snapshot is written\n{}", node.log()), || largest_snapshot(node) != before);
+    assert!(!node.log().contains("the disk is full"), "{}", node.log());
 }
 
 /// Many at once ask for more than the log keeps in reserve. What should be free is more than can be under way, as where it is the default.

@@ -38,6 +38,7 @@ mod introspection;
 mod json_and_bloom;
 mod json_model;
 mod json_paths;
+mod large_data;
 mod level_3_writes;
 mod long_work;
 mod low_disk;

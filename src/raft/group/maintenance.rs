@@ -1,4 +1,4 @@
-//! !A replica's background work: founding the group, expiring keys, freeing flushed keys, and taking the snapshots that
+//! A replica's background work: founding the group, expiring keys, freeing flushed keys, and taking the snapshots that
 //! let the log be purged.
 
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use crate::protocol::Protocol;
 use crate::raft::group::handle::Group;
 use crate::raft::log::{GroupLog, Space};
 use crate::raft::proposal::{Chunk, ChunkOutcome};
+use crate::raft::snapshot::LogSize;
 use crate::raft::state_machine::Applied;
 use crate::slot::{KeySlot, Slot};
 
@@ -36,6 +37,8 @@ pub const ENTRIES_PURGED_AT_ONCE: usize = 16 * 1024;
 /// replicas do not keep writing snapshots at the same time. A few such steps are enough.
 const EARLIER_PART: u64 = 8;
 const EARLIER_STEPS: u64 = 4;
+/// A threshold that follows the data is staggered upwards instead, so that no replica writes more snapshot than log.
+const LATER_PART: u64 = 16;
 
 /// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. This many bytes of that work
 /// count as one byte of log towards the next snapshot, because they take about as long to replay.
@@ -48,9 +51,7 @@ pub struct Upkeep {
     pub group: Arc<Group>,
     pub log: GroupLog,
     pub founding_slots: FoundingSlots,
-    /// A snapshot is taken when the log has grown by this many bytes since the last snapshot, or slightly earlier. Half
-    /// as many bytes of covered entries are kept for followers that were briefly away. A follower that is further
-    /// behind is sent the snapshot.
+    /// The least threshold; see [`LogBounds`].
     pub log_bytes_max: u64,
     pub space: Arc<Space>,
     /// Entries below this index are no longer sent to followers.
@@ -64,6 +65,49 @@ pub struct Upkeep {
 struct Covered {
     index: Option<u64>,
     computed_bytes: u64,
+}
+
+/// The sizes that bound a replica's log on disk. Its *threshold* is the larger of the first two.
+///
+/// § The snapshot and both purge bounds follow the same threshold. With bounds of a smaller threshold, a log that is
+/// not even due for a snapshot would count as too long, and lagging followers would be cut off.
+#[derive(Debug, Clone, Copy)]
+struct LogBounds {
+    log_bytes_max: u64,
+    /// See `raft/snapshot/threshold.rs`.
+    by_data_bytes: u64,
+    data_bytes: u64,
+}
+
+impl LogBounds {
+    fn threshold(self) -> u64 {
+        self.log_bytes_max.max(self.by_data_bytes)
+    }
+
+    /// How many bytes the replica logs between two snapshots, if `before` voters have lower ids.
+    fn snapshot_at(self, before: u64) -> u64 {
+        let steps = before.min(EARLIER_STEPS);
+        let by_limit = self.log_bytes_max - self.log_bytes_max / EARLIER_PART * steps;
+        by_limit.max(self.by_data_bytes.saturating_add(self.by_data_bytes / LATER_PART * steps))
+    }
+
+    /// Bytes of covered entries that are kept for followers that were briefly away. A follower that is further behind
+    /// is sent the snapshot.
+    fn kept(self) -> u64 {
+        self.threshold() / 2
+    }
+
+    /// The size above which the log is purged even of entries that are being sent to a follower.
+    fn full(self) -> u64 {
+        self.threshold().max(self.data_bytes).saturating_mul(2)
+    }
+
+    /// Like `full`, while a snapshot is being sent. The larger the snapshot, the more is logged meanwhile, and that
+    /// comes on top of a log that has grown with the threshold.
+    fn full_while_sending(self) -> u64 {
+        let grown = self.threshold() - self.log_bytes_max;
+        self.log_bytes_max.max(self.data_bytes).saturating_add(grown).saturating_mul(2)
+    }
 }
 
 impl Group {
@@ -98,8 +142,9 @@ impl Upkeep {
                 false
             };
             if self.storage == Storage::Disk {
-                self.snapshot(&mut covered).await;
-                self.purge().await;
+                let bounds = self.update_bounds();
+                self.snapshot(bounds, &mut covered).await;
+                self.purge(bounds).await;
             }
             free_flushed(self.group.keyspace()).await;
             if !more_due {
@@ -158,12 +203,18 @@ impl Upkeep {
         matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more
     }
 
-    async fn snapshot(&self, covered: &mut Covered) {
+    fn update_bounds(&self) -> LogBounds {
+        let (threshold, data_bytes) = (&self.group.state().snapshot_threshold, self.group.keyspace().counters().bytes);
+        threshold.update(data_bytes, LogSize { bytes: self.log.bytes(), entry_count: self.log.entry_count() });
+        LogBounds { log_bytes_max: self.log_bytes_max, by_data_bytes: threshold.bytes(), data_bytes }
+    }
+
+    async fn snapshot(&self, bounds: LogBounds, covered: &mut Covered) {
         self.group.state().metrics.log_bytes.set(self.log.bytes() as f64);
         let Applied { log_id, membership, .. } = self.group.state().applied();
         let Some(applied) = log_id else { return };
         let before = membership.voter_ids().filter(|voter| *voter < self.group.replica().0).count();
-        let log_bytes_wanted = snapshot_at(self.log_bytes_max, before as u64);
+        let log_bytes_wanted = bounds.snapshot_at(before as u64);
         let (index, computed_bytes) = (self.log.snapshot_index(), self.group.keyspace().computed_bytes());
         if index != covered.index {
             *covered = Covered { index, computed_bytes };
@@ -180,18 +231,18 @@ impl Upkeep {
 
     /// Purges the entries that a snapshot covers. openraft's own policy would keep a number of entries, whatever their
     /// size.
-    async fn purge(&self) {
+    async fn purge(&self, bounds: LogBounds) {
         // § Keep no covered entries when space is short, since the log alone may have filled the disk.
         let is_short = self.space.is_short();
-        let kept = if is_short { 0 } else { self.log_bytes_max / 2 };
+        let kept = if is_short { 0 } else { bounds.kept() };
         let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
-        let mut bytes_max = self.log_bytes_max.saturating_mul(2);
-        if !is_short {
-            // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
-            // another. The larger the snapshot, the more is logged while it is sent.
-            bytes_max = bytes_max.max(self.group.keyspace().counters().bytes.saturating_mul(2));
+        let mut bytes_max = if is_short { self.log_bytes_max.saturating_mul(2) } else { bounds.full() };
+        // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
+        // another.
+        if !is_short && let Some(held) = self.group.acks.held() {
+            bytes_max = bounds.full_while_sending();
             if self.log.bytes() <= bytes_max {
-                index = self.group.acks.held().map_or(index, |held| index.min(held));
+                index = index.min(held);
             }
         }
         // openraft postpones the purge while it sends these entries to a follower. The next tick asks again.
@@ -225,11 +276,6 @@ pub async fn keep_account(group: Arc<Group>) {
     }
 }
 
-/// The log size at which a replica takes a snapshot, if `before` voters have lower ids.
-fn snapshot_at(log_bytes_max: u64, before: u64) -> u64 {
-    log_bytes_max - log_bytes_max / EARLIER_PART * before.min(EARLIER_STEPS)
-}
-
 /// § Frees flushed keys in steps, outside the locks, and yields between steps, because millions of keys take seconds to
 /// free.
 async fn free_flushed(keyspace: &Keyspace) {
@@ -243,10 +289,27 @@ mod tests {
     use super::*;
     use crate::keyspace::{self, HashSecret, Position, SlotState, Value};
 
+    fn bounds_of(by_data_bytes: u64) -> LogBounds {
+        LogBounds { log_bytes_max: 800, by_data_bytes, data_bytes: by_data_bytes }
+    }
+
     #[test]
     fn a_groups_replicas_want_their_snapshots_at_different_bytes() {
-        assert_eq!([0, 1, 2].map(|before| snapshot_at(800, before)), [800, 700, 600]);
-        assert_eq!(snapshot_at(u64::MAX, u64::MAX), u64::MAX / 2 + 4, "never at nothing");
+        assert_eq!([0, 1, 2].map(|before| bounds_of(0).snapshot_at(before)), [800, 700, 600]);
+        assert_eq!([0, 1, 2].map(|before| bounds_of(1600).snapshot_at(before)), [1600, 1700, 1800]);
+        let largest = LogBounds { log_bytes_max: u64::MAX, ..bounds_of(0) };
+        assert_eq!(largest.snapshot_at(u64::MAX), u64::MAX / 2 + 4, "never at nothing");
+    }
+
+    #[test]
+    fn the_purge_bounds_follow_the_threshold() {
+        assert_eq!([0, 800, 9600].map(|bytes| bounds_of(bytes).kept()), [400, 400, 4800]);
+        for bounds in [0, 700, 800, 1000, 9600, 1 << 40].map(bounds_of) {
+            let when_due = (0..7).map(|before| bounds.kept() + bounds.snapshot_at(before)).max().unwrap();
+            assert!(when_due < bounds.full() && bounds.full() == 2 * bounds.threshold(), "{bounds:?}");
+            let while_sending = bounds.full_while_sending() - when_due;
+            assert!(while_sending + 2 * bounds.log_bytes_max >= 2 * bounds.data_bytes, "{bounds:?}");
+        }
     }
 
     #[tokio::test]

@@ -14,16 +14,35 @@ use openraft::storage::RaftStateMachine;
 
 use crate::cluster::{GroupId, ReplicaId};
 use crate::raft::disk::GROUPS_DIRECTORY;
+use crate::raft::group::handle::Group;
 use crate::raft::group::maintenance::ENTRIES_PURGED_AT_ONCE;
-use crate::raft::log::{GroupLog, NodeLog, Pin};
+use crate::raft::log::{GroupLog, NodeLog, Pin, Space};
+use crate::raft::snapshot::DiskPlan;
 use crate::raft::types::TypeConfig;
 
 /// The pause between two steps of a purge.
 const STEP: Duration = Duration::from_millis(10);
 
-/// The size that the node's log may reach when this many replicas purge by themselves.
-pub fn log_bytes_of(replicas: usize, log_bytes_max: u64) -> u64 {
-    log_bytes_max.saturating_mul(2).saturating_mul(replicas.max(1) as u64)
+/// Caps the snapshot thresholds of the node's replicas by the free space. Returns the size that the node's log may
+/// reach while the replicas purge by themselves.
+///
+/// A quiet replica counts with its whole threshold too. Otherwise a busy neighbour would make it rewrite its data far
+/// more often than its own writes do.
+pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_bytes_max: u64) -> u64 {
+    let replicas: Vec<(&Group, u64)> = groups.map(|group| (group, group.keyspace().counters().bytes)).collect();
+    let plan = DiskPlan {
+        spare_bytes: space.spare_bytes(),
+        log_bytes: space.room().log_bytes(),
+        log_bytes_max,
+        data_bytes: replicas.iter().map(|(_, data_bytes)| data_bytes).sum(),
+    };
+    let mut thresholds = 0u64;
+    for (group, data_bytes) in replicas {
+        let threshold = &group.state().snapshot_threshold;
+        threshold.set_cap(plan.cap_for(data_bytes));
+        thresholds = thresholds.saturating_add(threshold.bytes_max(data_bytes).max(log_bytes_max));
+    }
+    thresholds.max(log_bytes_max).saturating_mul(2)
 }
 
 /// Purges the entries of `pin` as far as a snapshot covers them, or else takes a newer snapshot for the next call.

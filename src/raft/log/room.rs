@@ -15,6 +15,8 @@ pub struct Room {
     free: AtomicU64,
     /// The disk is low when it has fewer free bytes than this.
     least: AtomicU64,
+    /// The size of the log's segments when the last one was started.
+    log_bytes: AtomicU64,
     lowered: Notify,
 }
 
@@ -26,6 +28,7 @@ impl Default for Room {
             low: false.into(),
             free: u64::MAX.into(),
             least: 0.into(),
+            log_bytes: 0.into(),
             lowered: Notify::new(),
         }
     }
@@ -49,6 +52,19 @@ impl Room {
     /// The disk's estimated free space, in bytes.
     pub fn free(&self) -> u64 {
         self.free.load(Ordering::Acquire)
+    }
+
+    /// The free space below which the disk is low.
+    pub(super) fn least(&self) -> u64 {
+        self.least.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.log_bytes.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_log_bytes(&self, bytes: u64) {
+        self.log_bytes.store(bytes, Ordering::Release);
     }
 
     /// Records that the log has reserved `bytes` of the disk.

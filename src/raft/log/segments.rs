@@ -568,7 +568,9 @@ impl Segments {
         self.publish_old();
         self.metrics.segments.set((self.old.len() + 1) as f64);
         let current = self.current.as_ref().map_or(0, |current| current.written);
-        self.metrics.bytes.set((self.old.iter().map(|segment| segment.bytes).sum::<u64>() + current) as f64);
+        let bytes = self.old.iter().map(|segment| segment.bytes).sum::<u64>() + current;
+        self.metrics.bytes.set(bytes as f64);
+        self.room.set_log_bytes(bytes);
         Ok(())
     }
 }

@@ -13,8 +13,9 @@
 //! continue, and writes resume when there is space again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
 use crate::metrics::NodeMetrics;
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::blocking::blocking;
+use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY};
 use crate::raft::log::{Disk, RealDisk, Room};
 use crate::raft::types::StoredMembership;
 
@@ -40,6 +42,8 @@ const REFUSAL_HOLDS: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub struct Space {
     room: Arc<Room>,
+    /// Free bytes in the log's folder or the snapshots', whichever has fewer. Each may be a file system of its own.
+    folders_free: AtomicU64,
     /// Snapshots that did not fit.
     refused: Mutex<BTreeMap<GroupId, Refused>>,
     /// The state that each connected peer last announced.
@@ -63,7 +67,8 @@ impl Refused {
 
 impl Space {
     pub fn new(room: Arc<Room>) -> Self {
-        Self { room, refused: Mutex::default(), peers: Mutex::default(), history_seconds: Mutex::default() }
+        let (refused, peers, history_seconds) = Default::default();
+        Self { room, folders_free: u64::MAX.into(), refused, peers, history_seconds }
     }
 
     pub fn room(&self) -> Arc<Room> {
@@ -84,6 +89,12 @@ impl Space {
     /// True if this node's disk is low or full, so that writes may fail.
     pub fn is_short(&self) -> bool {
         is_short(self.own())
+    }
+
+    /// How many bytes the log and the snapshots may add before this node is short of space.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let free = self.room.free().min(self.folders_free.load(Ordering::Relaxed));
+        if self.is_short() { 0 } else { free.saturating_sub(self.room.least()) }
     }
 
     /// Whether the disk has space for snapshots of `bytes` of data, which would let the log purge more.
@@ -211,13 +222,23 @@ fn takes_nothing(space: DiskSpace) -> bool {
     }
 }
 
+/// See `Space::folders_free`. A folder that cannot be measured sets no limit.
+fn free_in_folders(data_directory: &Path) -> u64 {
+    let free_in = |folder| RealDisk.free_bytes(&data_directory.join(folder)).unwrap_or(u64::MAX);
+    free_in(LOG_DIRECTORY).min(free_in(GROUPS_DIRECTORY))
+}
+
 /// Polls the free space of the data directory's disk until aborted.
 pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
     let gauge = NodeMetrics::disk_full();
     let mut was_short = false;
     loop {
-        let looked = directory.clone();
-        let free = match blocking(move || RealDisk.free_bytes(&looked)).await.flatten() {
+        let (looked, measured) = (directory.clone(), space.clone());
+        let measure = move || {
+            measured.folders_free.store(free_in_folders(&looked), Ordering::Relaxed);
+            RealDisk.free_bytes(&looked)
+        };
+        let free = match blocking(measure).await.flatten() {
             Ok(free) => free,
             Err(error) => {
                 tracing::warn!(%error, directory = %directory.display(), "the free space of the disk is not known");
@@ -338,6 +359,16 @@ mod tests {
             !space.takes_nothing_at(node(2)),
             "what was begun there is finished, or it would begin again when there is a little more space"
         );
+    }
+
+    #[test]
+    fn the_spare_space_is_that_of_the_fullest_file_system_and_none_while_the_node_is_short() {
+        let space = Space::new(Arc::default());
+        for (free, folders_free, spare) in [(900, 2000, 800), (900, 300, 200), (99, 2000, 0), (124, 2000, 0)] {
+            space.take_note(free, 100);
+            space.folders_free.store(folders_free, Ordering::Relaxed);
+            assert_eq!(space.spare_bytes(), spare, "{free} and {folders_free} free");
+        }
     }
 
     #[test]

@@ -79,6 +79,11 @@ impl GroupLog {
         self.tail.lock().bytes()
     }
 
+    /// How many entries are not purged.
+    pub(in crate::raft) fn entry_count(&self) -> u64 {
+        self.tail.lock().entry_count()
+    }
+
     /// About how much memory this replica's log takes.
     pub fn resident_bytes(&self) -> u64 {
         self.tail.lock().resident_bytes()

@@ -108,6 +108,10 @@ impl Tail {
         self.end() - self.purged_bytes
     }
 
+    pub fn entry_count(&self) -> u64 {
+        self.entries.len() as u64
+    }
+
     /// Bytes of the entries that no snapshot covers.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_from(self.snapshot.map_or(0, |snapshot| snapshot.index + 1))

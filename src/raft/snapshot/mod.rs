@@ -1,17 +1,19 @@
 //! Snapshot files, whatever they contain. A data group's contents are written by `raft/state_machine/snapshot.rs`.
 //!
 //! `io` is the file format, `file` is the handle that openraft passes around, `files` publishes and removes one
-//! replica's snapshots, and `permits` lets one replica of a node write a snapshot at a time. `in_memory` holds
-//! snapshots that have no file.
+//! replica's snapshots, and `permits` lets one replica of a node write a snapshot at a time. `threshold` says how much
+//! is logged between two snapshots, and `in_memory` holds snapshots that have no file.
 
 mod file;
 mod files;
 mod in_memory;
 mod io;
 mod permits;
+mod threshold;
 
 pub use file::{EntriesBehind, SnapshotFile};
 pub use files::{GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
 pub use in_memory::{InMemory, LiveOutput, Received};
 pub use io::{SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify, write_in_steps};
 pub use permits::SnapshotTurns;
+pub(crate) use threshold::{DiskPlan, LogSize, SnapshotThreshold};

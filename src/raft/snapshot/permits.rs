@@ -8,26 +8,35 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::raft::snapshot::threshold::SnapshotThreshold;
+
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Cheap to clone; all clones share the node's turns.
 #[derive(Debug, Clone)]
 pub struct SnapshotTurns {
     free: Arc<Semaphore>,
-    /// The size at which a group's log is full. Its snapshot then does not wait for a turn. If this many bytes are not
-    /// yet covered by any snapshot, it is also written without pauses.
-    log_bytes_full: u64,
+    log_bytes_max: u64,
+    threshold: Arc<SnapshotThreshold>,
 }
 
 impl SnapshotTurns {
-    /// `log_bytes_max` is the log size at which a group wants a snapshot.
+    /// `log_bytes_max` is the least log size at which a group wants a snapshot.
     pub fn new(log_bytes_max: u64) -> Self {
-        Self { free: Arc::new(Semaphore::new(1)), log_bytes_full: log_bytes_max.saturating_mul(2) }
+        Self { free: Arc::new(Semaphore::new(1)), log_bytes_max, threshold: Arc::default() }
     }
 
-    /// Whether a group's log of this size is full.
+    /// The same turns, for the replica that has this threshold.
+    pub(crate) fn with_threshold(self, threshold: Arc<SnapshotThreshold>) -> Self {
+        Self { threshold, ..self }
+    }
+
+    /// Whether a group's log of this size is full. Its snapshot then does not wait for a turn. If this many bytes are
+    /// not yet covered by any snapshot, it is also written without pauses.
+    ///
+    /// § This follows the replica's threshold. Otherwise a large group's log would be full whenever a snapshot is due.
     pub fn is_full(&self, log_bytes: u64) -> bool {
-        log_bytes >= self.log_bytes_full
+        log_bytes >= self.log_bytes_max.max(self.threshold.bytes()).saturating_mul(2)
     }
 
     /// Waits for this replica's turn, which lasts until the returned permit is dropped.
@@ -61,6 +70,18 @@ mod tests {
     use futures_util::poll;
 
     use super::*;
+    use crate::raft::snapshot::threshold::LogSize;
+
+    #[test]
+    fn a_log_is_full_at_twice_its_replicas_threshold() {
+        let threshold = Arc::new(SnapshotThreshold::default());
+        let turns = SnapshotTurns::new(5000).with_threshold(threshold.clone());
+        for (snapshot_bytes, full_bytes) in [(0, 10_000), (1 << 20, 2 << 20), (4096, 10_000)] {
+            threshold.note_snapshot(snapshot_bytes);
+            threshold.update(u64::MAX, LogSize { bytes: 0, entry_count: 0 });
+            assert!(turns.is_full(full_bytes) && !turns.is_full(full_bytes - 1), "{snapshot_bytes}");
+        }
+    }
 
     #[tokio::test]
     async fn turns_come_one_at_a_time_in_the_order_of_asking() {

@@ -20,6 +20,7 @@ use crate::raft::lease::{LeaseCell, Progress};
 use crate::raft::log::ReplicaMarks;
 use crate::raft::outcomes::{Fences, OutcomeTable};
 use crate::raft::proposal::{Pending, Waiters, Watches};
+use crate::raft::snapshot::SnapshotThreshold;
 use crate::raft::state_machine::following::FollowState;
 use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
@@ -47,6 +48,7 @@ pub struct GroupState {
     pub entries_applied: Notify,
     pub metrics: GroupMetrics,
     pub reporter: Reporter,
+    pub(crate) snapshot_threshold: Arc<SnapshotThreshold>,
     /// Tells the next start which entry the process died in. `None` if the log does not outlast the process.
     pub(crate) marks: Option<ReplicaMarks>,
     /// The last entry that a leader has reported as committed, even if this replica does not have it yet.
@@ -138,6 +140,7 @@ impl GroupState {
             entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
             reporter: Reporter::default(),
+            snapshot_threshold: Arc::default(),
             marks: None,
             heard_commit: Arc::default(),
             stamp: AtomicI64::new(i64::MIN),

@@ -139,7 +139,8 @@ impl SnapshotStore {
         }
         log.check_covered(state.applied_id(), files.directory())?;
         apply_through_buckets(state, log, files.directory())?;
-        Ok(Self { files, turns })
+        state.snapshot_threshold.note_snapshot(files.current().map_or(0, |current| current.snapshot.len));
+        Ok(Self { files, turns: turns.with_threshold(state.snapshot_threshold.clone()) })
     }
 
     pub fn current(&self) -> Option<GroupSnapshot> {
@@ -176,6 +177,7 @@ impl SnapshotStore {
             Ok(snapshot) => {
                 let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
                 replace_state(state, move || SnapshotReader::open(files.disk(), &snapshot.snapshot.path)).await?;
+                state.snapshot_threshold.note_snapshot(bytes);
                 tracing::info!(group = %state.id, bytes, "installed a snapshot");
             }
             Err(PublishError::Older(_)) => (),
@@ -367,6 +369,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
         }
         match self.files.publish(meta, &path).await {
             Ok(snapshot) => {
+                self.state.snapshot_threshold.note_snapshot(snapshot.snapshot.len);
                 if let Some(log_id) = snapshot.meta.last_log_id {
                     self.log.snapshot_saved(log_id);
                 }

@@ -23,10 +23,15 @@ impl Coordinator {
         let seed = &self.start.seed;
         let data_bytes = |replica: &Replica| replica.group.keyspace().counters().bytes;
         let all_data: u64 = self.replicas.values().map(|(_, replica)| data_bytes(replica)).sum();
-        let usual = retention::log_bytes_of(self.replicas.len(), seed.log_bytes_max);
+        let groups = self.replicas.values().map(|(_, replica)| &*replica.group);
+        let usual = retention::plan_log(groups, &seed.space, seed.log_bytes_max);
         // § When the disk is short of space, which the log alone may have caused, the log is limited to the size of the
         // snapshots that would replace it.
         let is_short = seed.space.is_short();
+        // The share of a replica that is still loading its snapshot is not known yet.
+        if !is_short && !self.starting.is_empty() {
+            return;
+        }
         let bytes_max = if is_short { usual.min(all_data) } else { usual };
         // A follower that is sent a snapshot needs the entries after it. They are held, but only up to this larger
         // limit.

@@ -17,6 +17,8 @@ use crate::replication::moves::handle::Moves;
 const WRITING_PART: u64 = 2;
 /// A snapshot also has a fixed cost for its syncs, even if it is empty: about `1 / LOG_PART` of a full log.
 const LOG_PART: u64 = 32;
+/// A snapshot of more data is unlikely to be written within `WAIT_MAX`, so the new replica would wait in vain.
+const DATA_BYTES_MAX: u64 = 1 << 30;
 
 /// How long a new replica waits for the snapshot. A snapshot of so little data takes seconds, but it may be queued
 /// behind a large one or wait for disk space. The group should not lack a replica that long, so the new replica is then
@@ -49,7 +51,7 @@ struct Sizes {
 impl Sizes {
     fn are_worth_a_snapshot(&self) -> bool {
         let spared = self.log_bytes.saturating_sub(if self.has_snapshot { 0 } else { self.data_bytes });
-        spared > self.data_bytes / WRITING_PART + self.log_bytes_max / LOG_PART
+        self.data_bytes <= DATA_BYTES_MAX && spared > self.data_bytes / WRITING_PART + self.log_bytes_max / LOG_PART
     }
 }
 
@@ -102,6 +104,8 @@ mod tests {
             // Each value was written once, so the log is only the data plus the entries' overhead.
             (250, 200, false, false),
             (0, 0, false, false),
+            (900, 1024, true, true),
+            (900, 1025, true, false),
         ] {
             let sizes = Sizes { log_bytes: log * MB, log_bytes_max: 256 * MB, data_bytes: data * MB, has_snapshot };
             assert_eq!(sizes.are_worth_a_snapshot(), expected, "{log} MB of log, {data} MB of data");
