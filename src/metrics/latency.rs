@@ -23,7 +23,7 @@ pub struct LatencyCounts {
 }
 
 /// 0, 1, 2, 3 | 4, 5, 6, 7 | 8, 10, 12, 14 | 16, 20, ..
-fn bucket_of(micros: u64) -> usize {
+pub(super) fn bucket_of(micros: u64) -> usize {
     if micros < PARTS as u64 {
         return micros as usize;
     }

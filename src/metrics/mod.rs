@@ -4,6 +4,7 @@
 //! * `commands`: per-command counters and latencies in arrays, because `metrics` histograms keep each sample until
 //!   somebody collects it, which a million requests a second cannot afford.
 //! * `handles`: the other subsystems' counters, gauges and histograms, looked up once and kept.
+//! * `write_stages`: where the time of sampled writes goes.
 //!
 //! Never on a request's path: looking a metric up by name.
 
@@ -12,9 +13,12 @@ mod handles;
 mod latency;
 mod names;
 mod pubsub;
+mod write_stages;
 
 pub use commands::{CommandCounts, CommandStats, ErrorStats};
 pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
+pub use write_stages::WriteStage;
+pub(crate) use write_stages::{StageTimes, WriteStages};

@@ -83,6 +83,8 @@ pub(super) const LOG_WRITE_BYTES: &str = "kvorum_log_write_bytes_total";
 pub(super) const LOG_BATCH_RECORDS: &str = "kvorum_log_batch_records";
 pub(super) const LOG_SEGMENTS: &str = "kvorum_log_segments";
 pub(super) const LOG_BYTES: &str = "kvorum_log_bytes";
+pub(super) const WRITE_SECONDS: &str = "kvorum_write_seconds";
+pub(super) const WRITE_STAGE_SECONDS: &str = "kvorum_write_stage_seconds";
 
 const SECONDS: [f64; 16] =
     [25e-6, 50e-6, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 5.0];
@@ -178,6 +180,8 @@ static METRICS: &[(&str, Described, &str)] = &[
     (LOG_BATCH_RECORDS, Histogram(&COUNTS), "Records in one write of the write-ahead log."),
     (LOG_SEGMENTS, Gauge, "Files of the write-ahead log."),
     (LOG_BYTES, Gauge, "Size of all files of the write-ahead log."),
+    (WRITE_SECONDS, Histogram(&SECONDS), "Time from request to reply at the leader, of about one write in a hundred."),
+    (WRITE_STAGE_SECONDS, Histogram(&SECONDS), "The parts of kvorum_write_seconds: queue, sync, peers, apply, reply."),
     ("kvorum_replica_reads_total", Counter, "Reads of READONLY connections that a follower on this node answered."),
     ("kvorum_replica_reads_declined_total", Counter, "Reads that a follower was asked for and left to the leader."),
     ("kvorum_peer_bytes_sent_total", Counter, "Bytes sent to the peer."),

@@ -76,7 +76,7 @@ pub(crate) use memory::Report;
 pub(crate) use offline::{GroupCopy, RecoveryEnd, Salvage, SalvageError, salvage_directories};
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
-pub(crate) use proposal::{FollowFence, Reach};
+pub(crate) use proposal::{FollowFence, Reach, WriteTrace};
 pub use released::*;
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};

@@ -101,4 +101,5 @@ mod used_memory;
 mod user_text;
 mod valkey_commands;
 mod withdrawn_access;
+mod write_stages;
 mod zones;

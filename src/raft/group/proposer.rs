@@ -390,6 +390,7 @@ impl Proposer {
         self.state.metrics.batch_bytes.record(batch.0.len() as f64);
         let in_flight = InFlight { seq, bytes: batch.0.len(), ops, evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
+        self.log.traced.note_proposal(leader, seq, &submissions);
         let proposed = std::time::Instant::now();
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
         let state = self.state.clone();

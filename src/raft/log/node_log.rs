@@ -216,7 +216,13 @@ impl NodeLog {
     pub fn group(&self, group: GroupId, replica: ReplicaId) -> GroupLog {
         let key = (group, replica);
         let tail = self.tails.lock().entry(key).or_default().clone();
-        GroupLog { key, tail, backing: Backing::Disk(self.queue.clone()), lease: Arc::default() }
+        GroupLog {
+            key,
+            tail,
+            backing: Backing::Disk(self.queue.clone()),
+            lease: Arc::default(),
+            traced: Arc::default(),
+        }
     }
 
     /// Like [`Self::group`], for a log that lasts only as long as this process.
@@ -228,6 +234,7 @@ impl NodeLog {
             tail,
             backing: Backing::Memory { grown: Arc::default(), on_append: None },
             lease: Arc::default(),
+            traced: Arc::default(),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::metrics::NodeMetrics;
 use crate::raft::log::error::LogError;
 use crate::raft::log::format::{LogKey, Record};
 use crate::raft::log::tail::entry_bytes;
+use crate::raft::proposal::WriteTrace;
 use crate::raft::types::{Entry, LogId, TypeConfig};
 
 /// Limit on the bytes of entries that are appended but not yet written. The groups hold these entries in memory anyway;
@@ -28,6 +29,7 @@ pub const QUEUE_BYTES_MAX: u64 = 256 << 20;
 pub enum Waiter {
     Flushed(IOFlushed<TypeConfig>),
     Done(oneshot::Sender<io::Result<()>>),
+    Traced(Arc<WriteTrace>),
 }
 
 impl Waiter {
@@ -36,6 +38,7 @@ impl Waiter {
             Self::Flushed(callback) => callback.io_completed(result),
             // The receiver may have been dropped.
             Self::Done(done) => drop(done.send(result)),
+            Self::Traced(trace) => trace.note_stored(),
         }
     }
 }

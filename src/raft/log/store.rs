@@ -24,6 +24,7 @@ use crate::raft::log::place::Found;
 use crate::raft::log::queue::{Item, Queue, Waiter};
 use crate::raft::log::segments::RESERVE_BYTES;
 use crate::raft::log::tail::{Gap, Tail, found_bytes};
+use crate::raft::proposal::TracedEntries;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
@@ -43,6 +44,8 @@ pub struct GroupLog {
     pub(super) backing: Backing,
     /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
+    /// The sampled writes that wait to hear of their append and their commit.
+    pub(in crate::raft) traced: Arc<TracedEntries>,
 }
 
 /// Where a log's records are stored, in addition to the tail in memory.
@@ -382,6 +385,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             Backing::Memory { grown, on_append } => {
                 for entry in entries {
                     self.append_in_memory(entry.clone(), grown)?;
+                    self.traced.note_append(&entry, |trace| trace.note_stored());
                     on_append.iter().try_for_each(|call| call(&entry))?;
                 }
                 callback.io_completed(Ok(()));
@@ -391,14 +395,23 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         queue.room().await;
         let mut tail = self.tail.lock();
         let pushed = queue.push_all(self.key, |push| {
+            let mut traces = Vec::new();
             for entry in entries {
                 tail.push(entry.clone())?;
+                self.traced.note_append(&entry, |trace| traces.push(trace.clone()));
                 push(Item::Entry(entry));
             }
+            traces.into_iter().for_each(|trace| push(Item::Waiter(Waiter::Traced(trace))));
             push(Item::Waiter(Waiter::Flushed(callback)));
             Ok(())
         });
         pushed.map_err(|error| error.to_io())?.map_err(|gap: Gap| io::Error::other(gap))
+    }
+
+    /// Stores nothing: the commit index is kept only in memory.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        committed.into_iter().for_each(|committed| self.traced.note_commit(committed));
+        Ok(())
     }
 
     /// § Synced in every mode: entries dropped because a new leader said so must not come back after a power loss.

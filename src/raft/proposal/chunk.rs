@@ -14,6 +14,7 @@ use crate::raft::batch;
 use crate::raft::outcomes::{Awaited, CallTicket};
 use crate::raft::proposal::cue::Cue;
 use crate::raft::proposal::evaluation::Evaluation;
+use crate::raft::proposal::write_trace::WriteTrace;
 use crate::slot::KeySlot;
 
 /// A chunk whose first command is at least this long is laid out so that it can become an entry without being copied.
@@ -79,6 +80,8 @@ pub struct Chunk {
     requests: Option<Box<Requests>>,
     /// The entry that last answered a chunk of the same connection; see `raft/proposal/group_commit.rs`.
     pub follows: Option<u64>,
+    /// Set if the chunk is sampled.
+    pub(crate) trace: Option<Arc<WriteTrace>>,
 }
 
 /// The forwarded call that a chunk runs; see `mark.rs`.
@@ -181,6 +184,7 @@ impl Chunk {
             read_bytes: 0,
             requests: None,
             follows: None,
+            trace: None,
         }
     }
 

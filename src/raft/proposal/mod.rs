@@ -5,7 +5,7 @@
 //! follow, and `group_commit` decides which clients the next entry waits for. `cycle` keeps a node's groups in step.
 //! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
 //! turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a
-//! forwarded call.
+//! forwarded call. `write_trace` times the stages of sampled writes.
 
 mod alarms;
 mod cadence;
@@ -21,6 +21,7 @@ pub mod submissions;
 mod wait_queues;
 mod waiters;
 mod watches;
+mod write_trace;
 
 pub use cadence::Cadence;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
@@ -35,3 +36,4 @@ pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions, reroute};
 pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};
 pub use watches::{Watcher, Watches};
+pub(crate) use write_trace::{TracedEntries, WriteTrace};

@@ -215,8 +215,9 @@ impl<'a> EntryRun<'a> {
 
     /// Applies a chunk that was proposed here, and answers it (rule (b) of `pending.rs`).
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
-        let Submission { chunk: Chunk { items, protocol, database, waiter, awaited, mark, .. }, outcome, .. } =
-            submission;
+        let Submission {
+            chunk: Chunk { items, protocol, database, waiter, awaited, mark, trace, .. }, outcome, ..
+        } = submission;
         let mut reply = Reply::new(protocol);
         let answered_count = items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
         if answered_count > 0 {
@@ -265,6 +266,9 @@ impl<'a> EntryRun<'a> {
                     let known_count = if is_lost { 0 } else { jobs.first().map_or(ends.len(), |job| job.item) };
                     let kept = CallOutcome::new(mark.note, &replies, &ends[..known_count], mark.reply_count);
                     self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
+                }
+                if let Some(trace) = trace {
+                    trace.note_applied();
                 }
                 let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs };
                 // The connection may be gone. The ops stay applied.

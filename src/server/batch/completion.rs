@@ -117,6 +117,7 @@ impl RequestBatch {
             let empty = load.new_chunk();
             let mut chunk = std::mem::replace(&mut load.chunk, empty);
             chunk.follows = session.answered_by(load.group.id());
+            chunk.trace = session.sampler.trace_chunk();
             (load.group.clone(), chunk, std::mem::take(&mut load.items))
         };
         let waiting: Vec<_> = match (loaded.next(), loaded.next()) {

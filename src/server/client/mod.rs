@@ -3,7 +3,7 @@
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
 //! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
-//! `computing` builds long replies on another thread.
+//! `computing` builds long replies on another thread. `write_sampler` chooses the writes whose stages are timed.
 
 mod audit;
 mod computing;
@@ -15,6 +15,7 @@ mod session;
 mod stream;
 mod tracking;
 mod transaction;
+mod write_sampler;
 
 pub use computing::compute_reply;
 pub use notifications::notify_clients;

@@ -16,6 +16,7 @@ use crate::protocol::{Args, Protocol};
 use crate::raft::{CallTicket, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
+use crate::server::client::write_sampler::WriteSampler;
 use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};
 use crate::server::stats::DenialContext;
 use crate::slot::SlotSet;
@@ -84,12 +85,14 @@ pub struct Session {
     pub shown_slots: Option<Box<SlotSet>>,
     /// CLUSTER PEER.
     pub callee: Callee,
+    pub(crate) sampler: WriteSampler,
 }
 
 impl Session {
     /// `password_needed`: clients must authenticate first.
     pub fn new(client: Arc<Client>, password_needed: bool) -> Self {
         Self {
+            sampler: WriteSampler::new(client.id),
             client,
             authenticated: !password_needed,
             permissions: Permissions::none(),

@@ -65,6 +65,7 @@ pub async fn propose_planned(
     let chunk = group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, plan_all);
     let Ok(mut chunk) = chunk else { return Attempt::NotDone };
     chunk.follows = session.answered_by(group.id());
+    chunk.trace = session.sampler.trace_chunk();
     chunk.mark(session.ticket, || Note::of_planned(count));
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {

@@ -85,6 +85,7 @@ async fn evaluate(
         }
     };
     chunk.follows = session.answered_by(group.id());
+    chunk.trace = session.sampler.trace_chunk();
     chunk.mark(session.ticket, Bytes::new);
     chunk.describe_requests(series.clone(), *may_be_brief);
     match group.submit(chunk).await {

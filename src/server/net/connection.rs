@@ -312,6 +312,7 @@ impl Connection<'_> {
             let is_stranger = self.session.must_authenticate(self.shared);
             // AUTH lifts the limits for the very next request.
             let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
+            self.session.sampler.begin_pipeline();
             let (consumed, malformed) = self.decode(requests_max);
             if !self.requests.is_empty() && self.answer_turn().await? == Flow::Close {
                 return Ok(Flow::Close);
@@ -336,6 +337,7 @@ impl Connection<'_> {
             let discards = last && self.refuse_oversized();
             let reply_bytes = self.output.reply.len();
             self.send()?;
+            self.session.sampler.end_pipeline(self.shared);
             if is_stranger {
                 self.limit_stranger(reply_bytes).await?;
             }

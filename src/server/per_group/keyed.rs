@@ -232,6 +232,7 @@ async fn submit(
     mut chunk: Chunk,
 ) -> Result<(BytesMut, Option<Box<Job>>), Failure> {
     chunk.follows = session.answered_by(group.id());
+    chunk.trace = session.sampler.trace_chunk();
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.
         ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),

@@ -436,6 +436,7 @@ impl Pipeline<'_, '_> {
         let args = self.requests.get(request, self.bytes);
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.show_to_monitors(request);
+        self.session.sampler.discard();
         let tracked = self.session.begin_blocking_read(target.row, &args, self.shared);
         let mut command =
             BlockingCommand { shared: self.shared, session: self.session, output: self.output, is_denied: false };
@@ -475,6 +476,7 @@ impl Pipeline<'_, '_> {
             // Boxed: these are rare and their state would make every connection's task larger.
             return (Box::pin(commands::run_at_top_level(command, args, &mut context)).await, mark);
         }
+        session.sampler.discard();
         let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
         let mut context = CommandContext { shared, session, reply: &mut reply };
         let mut running = Box::pin(commands::run_barrier(command, args, &mut context));

@@ -69,9 +69,11 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
     };
     let mut commands = Requests::default();
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended) {
+        remote.session.sampler.begin_pipeline();
         if remote.answer(head, terms.unwrap_or_default(), &mut commands, data).await.is_none() {
             return;
         }
+        remote.session.sampler.end_pipeline(&shared);
         remote.session.client.account.set(Buffer::Requests, 0);
         if let Some(outgoing) = remote.outgoing.take()
             && Box::pin(outgoing.serve(&mut remote.channel, &mut remote.session)).await.is_none()

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::command::{self, DenialReason, Row};
-use crate::metrics::{CommandStats, ErrorStats, NodeMetrics};
+use crate::metrics::{CommandStats, ErrorStats, NodeMetrics, WriteStages};
 use crate::server::stats::history::History;
 use crate::server::stats::replica_reads::ReplicaReads;
 
@@ -45,6 +45,7 @@ pub struct Stats {
     pub(crate) query_overflows: AtomicU64,
     pub(crate) evicted_clients: AtomicU64,
     pub replica_reads: ReplicaReads,
+    pub(crate) write_stages: WriteStages,
     /// What the metrics have of `read_bytes` and `written_bytes`.
     sampled: [AtomicU64; 2],
 }
@@ -83,6 +84,7 @@ impl Default for Stats {
             query_overflows: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
             replica_reads: ReplicaReads::default(),
+            write_stages: WriteStages::default(),
             sampled: Default::default(),
         }
     }
@@ -165,6 +167,7 @@ impl Stats {
         self.commands.reset();
         self.errors.reset();
         self.replica_reads.reset();
+        self.write_stages.reset();
         let closed = [&self.mailbox_overflows, &self.query_overflows, &self.evicted_clients];
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
         for counter in counters.into_iter().chain(&self.sampled).chain(&self.denied_requests).chain(closed) {

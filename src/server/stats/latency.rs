@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
 use crate::command::{Flag, Row};
+use crate::metrics::WriteStage;
 
 /// Samples kept per event; Redis's number.
 const SAMPLE_COUNT_MAX: usize = 160;
@@ -22,10 +23,16 @@ pub enum LatencyEvent {
     Commit,
     /// Waiting for a group's leader.
     Parked,
+    /// One stage of a sampled write.
+    Write(WriteStage),
 }
 
 impl LatencyEvent {
-    const ALL: [Self; 4] = [Self::Command, Self::FastCommand, Self::Commit, Self::Parked];
+    fn all() -> impl Iterator<Item = Self> {
+        [Self::Command, Self::FastCommand, Self::Commit, Self::Parked]
+            .into_iter()
+            .chain(WriteStage::ALL.map(Self::Write))
+    }
 
     /// As which a slow command of this row counts.
     pub fn of_command(row: &Row) -> Self {
@@ -38,12 +45,17 @@ impl LatencyEvent {
             Self::FastCommand => "fast-command",
             Self::Commit => "commit",
             Self::Parked => "parked",
+            Self::Write(WriteStage::Queue) => "write-queue",
+            Self::Write(WriteStage::Sync) => "write-sync",
+            Self::Write(WriteStage::Peers) => "write-peers",
+            Self::Write(WriteStage::Apply) => "write-apply",
+            Self::Write(WriteStage::Reply) => "write-reply",
         }
     }
 
     /// In lower case alone, as in Redis.
     pub fn of_name(name: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|event| name == event.name().as_bytes())
+        Self::all().find(|event| name == event.name().as_bytes())
     }
 }
 
@@ -120,7 +132,7 @@ mod tests {
 
     #[test]
     fn events_are_found_by_name_in_lower_case_alone() {
-        for event in LatencyEvent::ALL {
+        for event in LatencyEvent::all() {
             assert_eq!(LatencyEvent::of_name(event.name().as_bytes()), Some(event));
         }
         for unknown in [&b"COMMIT"[..], b"fork"] {

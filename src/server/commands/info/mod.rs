@@ -7,6 +7,7 @@ pub mod memory;
 pub mod observe;
 mod text;
 pub mod traffic;
+mod write_stages;
 
 pub use command::{info, info_at_once, lolwut, role};
 pub use figures::lookups;

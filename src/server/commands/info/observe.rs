@@ -11,7 +11,7 @@ use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::latency_graph;
+use crate::server::commands::info::{latency_graph, write_stages};
 use crate::server::per_group::digest_elsewhere;
 use crate::server::stats::{LatencyEvent, LatencySeries};
 
@@ -103,7 +103,9 @@ fn latest(context: &mut CommandContext<'_>) {
 
 fn doctor(context: &mut CommandContext<'_>) {
     let threshold_ms = context.shared.parameters.tunables().latency_monitor_threshold_ms;
-    context.reply.verbatim("txt", diagnosis(threshold_ms, &context.shared.latency.all()).as_bytes());
+    let spikes = diagnosis(threshold_ms, &context.shared.latency.all());
+    let stages = write_stages::table(&context.shared.stats.write_stages);
+    context.reply.verbatim("txt", format!("{spikes}{stages}").as_bytes());
 }
 
 fn diagnosis(threshold_ms: u64, events: &BTreeMap<LatencyEvent, LatencySeries>) -> String {
@@ -128,19 +130,21 @@ fn graph(name: &[u8], context: &mut CommandContext<'_>) {
     }
 }
 
-/// Of the commands asked for, subcommands included, those that ran.
+/// Of the commands asked for, subcommands included, those that ran. The stages of writes appear only when they are
+/// named, because tools take every entry of the whole list for a command.
 fn histogram(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let wanted: Vec<String> =
         args.iter().skip(2).map(|word| String::from_utf8_lossy(word).to_ascii_lowercase()).collect();
     let matches = |name: &str| {
         wanted.is_empty() || wanted.iter().any(|word| name == word || name.split('|').next() == Some(word.as_str()))
     };
-    let used = context.shared.stats.commands.used();
-    let shown: Vec<_> = used.filter(|(name, counts)| counts.latency.total() > 0 && matches(name)).collect();
+    let used = context.shared.stats.commands.used().map(|(name, counts)| (name.to_owned(), counts.latency));
+    let stages = write_stages::histograms(&context.shared.stats.write_stages).filter(|_| !wanted.is_empty());
+    let shown: Vec<_> = used.chain(stages).filter(|(name, counts)| counts.total() > 0 && matches(name)).collect();
     context.reply.map(shown.len());
     for (name, counts) in shown {
         context.reply.bulk(name.as_bytes());
-        histogram_of(&counts.latency, context.reply);
+        histogram_of(&counts, context.reply);
     }
 }
 
