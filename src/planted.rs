@@ -32,12 +32,6 @@ pub enum Bug {
     LostLeadershipIsRefused,
     /// An entry that another leader truncates is taken for one that cannot come back (Raft's figure 8).
     TruncatedIsRefused,
-    /// A restarted leader continues its term without an election, and takes writes before it has applied its log. This
-    /// is harmless if its log still has everything that it had sent.
-    LeadershipGoesOn,
-    /// Like `LeadershipGoesOn`, and the leader cannot tell its new proposals from those before the restart. After an
-    /// election, the leader id alone would tell them apart.
-    PendingKeyWithoutNonce,
     /// After a restart the leadership that the vote tells of is taken for one that lasts.
     FormerLeadershipOpens,
     PositionWithoutOpNumber,
@@ -108,11 +102,6 @@ pub enum Bug {
 #[cfg(not(test))]
 pub const fn is(_: Bug) -> bool {
     false
-}
-
-/// What `Bug::LeadershipGoesOn` says.
-pub fn leadership_goes_on() -> bool {
-    is(Bug::LeadershipGoesOn) || is(Bug::PendingKeyWithoutNonce)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use super::units::{ByteSize, HostPort, Storage, is_wildcard};
 
 /// Round-trip time between nodes that the timers allow for.
 const RTT_MS_ALLOWED: u64 = 50;
-/// openraft checks its timers every 13/64 of the heartbeat interval.
+/// How late a heartbeat's timer may be, as a fraction of the heartbeat interval.
 const TICK_OF_HEARTBEAT: (u64, u64) = (13, 64);
 /// In one list of addresses.
 const ADDRESS_COUNT_MAX: usize = 256;

@@ -64,7 +64,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Self::D, Self::NodeId, Self::Node>;
+    type Membership = openraft::Membership<Self::NodeId, Self::Node>;
+    type MembershipEdit = openraft::ChangeMembers<Self::NodeId, Self::Node>;
+    type Payload = EntryPayload<Self::D, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = crate::raft::runtime::Runtime;
     type Responder<T>

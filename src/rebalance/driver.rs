@@ -264,7 +264,7 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     halts::before(halt, group.0).await;
     match tokio::time::timeout(STEP_WAIT_MAX, change(replication, group, &step)).await {
         Ok(Ok(())) => tracing::info!(%group, ?step, "membership changed"),
-        // The leadership was lost or another change is in progress. The next round plans again.
+        // The leadership is new or lost, or another change is in progress. The next round plans again.
         Ok(Err(error)) => tracing::info!(%group, ?step, %error, "membership not changed"),
         Err(_) => tracing::warn!(%group, ?step, "membership not changed in time: is a quorum of the group connected?"),
     }

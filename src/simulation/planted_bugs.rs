@@ -16,8 +16,8 @@ use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
 use crate::simulation::replica_reads::REPLICA_READS;
 use crate::simulation::scenario::{Scenario, is_long};
 use crate::simulation::scripts::{
-    DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LASTING_LEADERS, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER,
-    PAUSED_READS, READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
+    DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER, PAUSED_READS,
+    READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::total::{check, print};
@@ -57,7 +57,7 @@ const BUCKET_AHEAD: &str = ", with a bucket ahead of it at ";
 const AHEAD_OF_LOG: &str = " has data of entries up to ";
 const AMONG_ANOTHERS: &str = " are among another's";
 /// openraft's own check, of a candidate whose term is older than its log.
-const VOTE_BEHIND_LOG: &str = "must GE last_leader_log_ids";
+const VOTE_BEHIND_LOG: &str = "must be greater than the leader id of last_log_id";
 const OTHER_TOPOLOGY: &str = " has another topology of epoch ";
 /// Of a group.
 const NOT_LED: &str = " do not lead all groups without node ";
@@ -73,8 +73,6 @@ const GIVEN_UP: &str = ", and the topology has given it up";
 
 struct Row {
     bug: Bug,
-    /// What stays planted in the run that must find nothing.
-    beside: Option<Bug>,
     /// What brings it out. A bug that takes several faults in a row at the right moments has a script of its own.
     scenario: Scenario,
     /// The seed that is tried first: it found the bug when last looked at.
@@ -85,7 +83,7 @@ struct Row {
 }
 
 const fn row(bug: Bug, scenario: Scenario, first: u64, found: &'static [&'static str]) -> Row {
-    Row { bug, beside: None, scenario, first, found }
+    Row { bug, scenario, first, found }
 }
 
 const BUGS: &[Row] = &[
@@ -104,10 +102,6 @@ const BUGS: &[Row] = &[
     row(Bug::NoWaitAfterRestart, LOST_LEASE, 1, &[TWO_LEASES]),
     row(Bug::LostLeadershipIsRefused, DRAWN, 10, &[HAPPENED, TWICE]),
     row(Bug::TruncatedIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
-    Row {
-        beside: Some(Bug::LeadershipGoesOn),
-        ..row(Bug::PendingKeyWithoutNonce, LASTING_LEADERS, 9, &[TWICE, HAPPENED])
-    },
     row(Bug::FormerLeadershipOpens, SOLE_VOTERS, 6, &[LOST, EXPIRED, BACK, OLDER]),
     row(Bug::PositionWithoutOpNumber, DRAWN, 1, &[OVERTOOK, LOST]),
     row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 6, &[OTHER_STATE, AHEAD_OF_LOG]),
@@ -150,12 +144,12 @@ fn every_planted_bug_is_found() {
     let named = std::env::var("KVORUM_SIMULATION_BUG").ok().or_else(|| (!is_long()).then(|| QUICK_BUG.to_owned()));
     let chosen = BUGS.iter().filter(|row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)));
     let (mut missed, mut clean) = (Vec::new(), BTreeSet::new());
-    for row @ Row { bug, beside, scenario, first, .. } in chosen {
+    for row @ Row { bug, scenario, first, .. } in chosen {
         let mut seeds = (*first..=SEEDS_MAX).chain(1..*first);
         match seeds.find(|seed| is_found(row, *seed)) {
             // § An error shows the bug only if the same seed passes without it.
-            Some(seed) if clean.insert((scenario.name, seed, beside.is_some())) => {
-                plant(*beside);
+            Some(seed) if clean.insert((scenario.name, seed)) => {
+                plant(None);
                 check(seed, *scenario);
             }
             Some(_) => (),

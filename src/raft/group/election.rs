@@ -1,6 +1,8 @@
 //! What a replica knows about its group's current leader, read from openraft's metrics.
 
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::storage::RaftStateMachine;
 
 use crate::cluster::{GroupId, ReplicaId};
@@ -23,18 +25,57 @@ pub struct LeaderSighting {
     pub leads_here: bool,
 }
 
+/// The changes of a replica's role, vote, leader and members. Hot path.
+///
+/// openraft's server metrics also hold the time of the last message from the leader, so on a follower they change with
+/// every append. Those changes are skipped.
+pub(crate) struct RoleChanges {
+    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    seen: RaftServerMetrics<TypeConfig>,
+}
+
+impl RoleChanges {
+    pub fn new<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>) -> Self {
+        let mut metrics = raft.server_metrics();
+        let seen = metrics.borrow_and_update().clone();
+        Self { metrics, seen }
+    }
+
+    /// The metrics as of the last change.
+    pub fn seen(&self) -> &RaftServerMetrics<TypeConfig> {
+        &self.seen
+    }
+
+    /// Waits for the next change. Returns false when openraft's core has ended. Cancel-safe.
+    pub async fn next(&mut self) -> bool {
+        while self.metrics.changed().await.is_ok() {
+            let now = self.metrics.borrow_and_update();
+            self.seen.last_leader_contact = now.last_leader_contact;
+            if self.seen != *now {
+                self.seen = now.clone();
+                return true;
+            }
+        }
+        false
+    }
+}
+
 /// Returns the leadership that this replica has won since its process started. `found_term` is the term of the vote
 /// that the log held at the start, or 0 if there was no vote.
 ///
-/// § openraft's `as_leader` looks only at the stored vote, which after a restart belongs to an earlier leadership. The
+/// § The stored vote alone does not show a leader, because after a restart it belongs to an earlier leadership. The
 /// snapshot may end with entries of that term, and this replica may have been the only voter then. So the replica must
 /// win an election in a higher term before it leads.
 pub fn won<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     found_term: u64,
 ) -> Option<LeaderId> {
-    let leader = raft.as_leader().ok()?.to_committed_leader_id();
-    (leader.term > found_term || planted::is(Bug::FormerLeadershipOpens)).then_some(leader)
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let leader = metrics.vote.leader_id;
+    let is_stored = metrics.vote.committed && leader.node_id == metrics.id;
+    let is_running = leader.term > found_term && metrics.state.is_leader();
+    (is_stored && (is_running || planted::is(Bug::FormerLeadershipOpens))).then_some(leader)
 }
 
 /// Returns the current term and its leader, as far as this replica knows. Leaders elected before this replica started

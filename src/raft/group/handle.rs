@@ -286,16 +286,12 @@ impl Group {
     /// § Reads may follow at once, as under a lease. The leader has applied an entry of its own, and no client learns
     /// of a later op before the leader has applied it (`raft/lease/progress.rs`).
     ///
-    /// § openraft's confirmation is not enough. It credits an answer to the newest request that ends at the same entry,
-    /// even if that request is unanswered or not yet sent. Two answers that sat in sockets while this leader was
-    /// suspended could then confirm it after another leader was elected. So only the answers recorded in
-    /// `raft/lease/acks.rs` count.
+    /// § openraft's ReadIndex sends the heartbeats, but only the answers recorded in `raft/lease/acks.rs` count. Each
+    /// is dated by its own request, so answers that sat in sockets while this leader was suspended cannot confirm it
+    /// after another leader was elected.
     pub(crate) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
-            while planted::leadership_goes_on() && !self.state.has_replayed() {
-                tokio::time::sleep(CONFIRMATION_POLL).await;
-            }
             let leader = won(&self.raft, self.state.found_term).ok_or(NoLeader)?;
             if planted::is(Bug::ReadIndexWithoutQuorum) {
                 return Ok(());

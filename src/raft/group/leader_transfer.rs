@@ -86,10 +86,12 @@ pub async fn succeed(
 /// Starts an election at once in a group that has had no leader since this node started, and retries while the other
 /// nodes may still be starting. When nodes start together, the preferred leader thus wins first. Any other winner would
 /// have to hand over to it later, while clients are active.
+///
+/// The retries outlast the election timeout for which a restarted follower neither stands nor votes.
 pub async fn stand_first(group: Arc<Group>, timers: Timers) {
     let (raft, found_term) = (group.raft(), group.state().found_term);
-    let began = Instant::now();
-    while began.elapsed() < timers.election_min && sighted(raft, found_term) == (found_term, None) {
+    let until = Instant::now() + timers.election_max + timers.election_min;
+    while Instant::now() < until && sighted(raft, found_term) == (found_term, None) {
         let _ = raft.trigger().elect(true).await;
         tokio::time::sleep(timers.heartbeat).await;
     }

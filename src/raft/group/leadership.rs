@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::clock::{Boottime, Timestamp, alarm_unless_near, until_tick};
 use crate::cluster::{DiskSpace, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::group::election::{LeaderSighting, led_before, sighted, won};
+use crate::raft::group::election::{LeaderSighting, RoleChanges, led_before, sighted, won};
 use crate::raft::group::handle::{TransferError, TransferRequest};
 use crate::raft::group::leader_transfer::{self, Late, Leaderships};
 use crate::raft::group::liveness::{Liveness, Look};
@@ -64,7 +64,7 @@ pub struct LeadershipTask {
 impl LeadershipTask {
     /// Runs until the group's handle is dropped.
     pub async fn run(mut self) {
-        let mut changes = self.raft.server_metrics();
+        let mut changes = RoleChanges::new(&self.raft);
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut logged = None;
@@ -73,7 +73,7 @@ impl LeadershipTask {
             let is_idle = std::mem::replace(&mut logged, look.logged) == look.logged && self.has_nothing_to_do(look);
             tokio::select! {
                 biased;
-                changed = changes.changed() => if changed.is_err() { break },
+                is_running = changes.next() => if !is_running { break },
                 () = self.state.leader_applied.notified() => (),
                 _ = tick.tick(), if !is_idle => self.slew(),
                 () = tokio::time::sleep(until_tick(IDLE_TICK)), if is_idle => self.slew(),
@@ -198,14 +198,10 @@ impl LeadershipTask {
         tracing::info!(group = %self.state.id, term = own.term, "this node leads the group");
     }
 
-    /// Extends the lease from the last quorum ack. § The quorum is that of the applied membership. openraft proposes
-    /// the final step of a membership change only after the joint step is applied here, so any quorum that can elect
-    /// another leader shares a voter with this quorum.
+    /// Extends the lease from the last quorum ack. § The quorum is that of the applied membership. The final step of
+    /// a membership change is proposed only after the joint step is applied here (`membership.rs`), so any quorum that
+    /// can elect another leader shares a voter with this quorum.
     fn prolong(&mut self, own: LeaderId, membership: &StoredMembership) {
-        // Reads still wait for the replay, because the planted bug is not meant to break them.
-        if planted::leadership_goes_on() && !self.state.has_replayed() {
-            return;
-        }
         if self.reads == Reads::ByReadIndex || self.state.extend_endless_lease(own) {
             return;
         }
@@ -259,7 +255,8 @@ impl LeadershipTask {
     }
 
     /// § Transfers leadership in this order: pause the intake, wait until the target has caught up, revoke the lease,
-    /// then tell openraft. openraft has no timeout for a transfer, so each wait here has its own.
+    /// then tell openraft. If the target does not take over within an election timeout, openraft has this replica stand
+    /// again. It then leads in a later term, with a new lease.
     async fn serve_transfer(&mut self, request: TransferRequest) {
         let result = self.transfer(request.target).await;
         if let Err(error) = result {
@@ -293,14 +290,14 @@ impl LeadershipTask {
         // § The successor may take writes before this replica hears of it.
         self.state.reporter.report_interruption();
         self.raft.trigger().transfer_leader(target.0).await.map_err(|_| TransferError::NotLeader)?;
-        let raft = self.raft.clone();
+        let mut changes = RoleChanges::new(&self.raft);
         let took_over = async {
-            let mut changes = raft.server_metrics();
             loop {
-                if changes.borrow_watched().current_leader == Some(target.0) {
-                    return true;
+                let vote = changes.seen().vote;
+                if vote.committed && vote.leader_id > current.leader {
+                    return vote.leader_id.node_id == target.0;
                 }
-                if changes.changed().await.is_err() {
+                if !changes.next().await {
                     return false;
                 }
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::Stream;
 use openraft::EntryPayload;
 use openraft::alias::SnapshotOf;
 use openraft::errors::ClientWriteError;
@@ -24,7 +24,7 @@ use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
 use crate::raft::blocking::blocking;
 use crate::raft::disk::is_full;
 use crate::raft::group::election::{led_before, sighted, won};
-use crate::raft::log::{Disk, GroupLog};
+use crate::raft::log::{Committed, Disk, GroupLog};
 use crate::raft::snapshot::{PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter, wait_for_more};
 use crate::raft::types::{Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -333,12 +333,12 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
         Ok((content.log_id, content.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, stubs: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
     {
-        while let Some(entry) = entries.next().await {
-            let (entry, responder) = entry?;
+        let mut entries = Committed::new(self.log.clone(), stubs);
+        while let Some((entry, responder)) = entries.next().await? {
             self.apply_entry(&entry)?;
             if let Some(responder) = responder {
                 responder.send(());

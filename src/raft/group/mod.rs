@@ -38,7 +38,7 @@ pub mod leader_transfer;
 mod leadership;
 mod liveness;
 mod maintenance;
-mod membership;
+pub(super) mod membership;
 pub mod meta;
 mod meta_group;
 mod moves;
@@ -55,6 +55,8 @@ mod waiting;
 mod watching;
 
 pub use election::LeaderSighting;
+#[cfg(test)]
+pub(crate) use election::RoleChanges;
 pub use handle::{Group, NoLeader, TransferError};
 pub use leader_transfer::{Heir, Late, Leaderships};
 pub use liveness::OUTCOME_WAIT_MAX;

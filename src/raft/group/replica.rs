@@ -24,7 +24,7 @@ use crate::keyspace::{HashSecret, Keyspace};
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking_on_new_thread;
 use crate::raft::disk::SET_ASIDE;
-use crate::raft::group::election::{LeaderSighting, won};
+use crate::raft::group::election::{LeaderSighting, RoleChanges, won};
 use crate::raft::group::handle::Group;
 use crate::raft::group::leader_transfer::{Late, Leaderships};
 use crate::raft::group::leadership::LeadershipTask;
@@ -121,12 +121,13 @@ impl ReplicaSeed {
         Ok(GroupMachine { state, log, snapshots, gate })
     }
 
-    /// § Delays the start of a replica that has ever voted until 1.2 election timeouts after process start. A restarted
-    /// voter reloads its vote with a zero lease, so it could otherwise vote at once and break a lease that is still
-    /// running.
-    async fn wait_out_lost_leases(&self, has_voted: bool) {
-        if has_voted && !planted::is(Bug::NoWaitAfterRestart) {
-            tokio::time::sleep_until(self.started + restart_vote_delay::wait_after_restart(self.promised)).await;
+    /// § Delays the start of a replica that has ever voted, so that it casts no vote while a lease may still rest on
+    /// one of its answers from before the restart.
+    async fn wait_out_lost_leases(&self, replica: ReplicaId, log: &GroupLog) {
+        let timeouts = restart_vote_delay::Timeouts { promised: self.promised, current: self.timers.election_max };
+        let delay = restart_vote_delay::start_delay(replica, log.vote(), timeouts);
+        if !delay.is_zero() && !planted::is(Bug::NoWaitAfterRestart) {
+            tokio::time::sleep_until(self.started + delay).await;
         }
     }
 }
@@ -162,23 +163,20 @@ impl Replica {
         let mut state = GroupState::new(group, replica, seed.nonce, keyspace, log.last_log_id());
         state.lease = log.lease.clone();
         state.changes = seed.changes.clone();
-        state.found_term = if planted::leadership_goes_on() { 0 } else { term_of(&log) };
+        state.found_term = term_of(&log);
         state.level = seed.level.clone();
         state.reporter = Reporter::new(seed.observer.clone());
         let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
         state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));
         let state = Arc::new(state);
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
-        seed.wait_out_lost_leases(log.vote().is_some()).await;
+        seed.wait_out_lost_leases(replica, &log).await;
         begin(&log, replica, &founding).await?;
         let place = seed.place(seed.storage, seed.directory(group, replica), state.heard_commit.clone());
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (mut config, applying) = (seed.raft_config.clone(), state.clone());
+        let (config, applying) = (seed.raft_config.clone(), state.clone());
         let store = log.clone().on_append(move |entry| applying.apply_ahead(entry));
-        if planted::leadership_goes_on() {
-            Arc::make_mut(&mut config).enable_leader_restore = Some(true);
-        }
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = runtime.spawn(start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
@@ -339,15 +337,15 @@ async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::T
     stopping: Arc<AtomicBool>,
     failed: mpsc::Sender<String>,
 ) {
-    let mut changes = raft.server_metrics();
+    let mut changes = RoleChanges::new(&raft);
     loop {
         // A leader that is the only member sends no heartbeats and faces no election, so it needs no timer.
         let is_alone = {
-            let metrics = changes.borrow_and_update();
+            let metrics = changes.seen();
             metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
         };
         raft.runtime_config().tick(!is_alone);
-        if changes.changed().await.is_err() {
+        if !changes.next().await {
             break;
         }
     }
@@ -361,14 +359,14 @@ async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::T
 
 /// Reports each change of the meta group's leader. Nothing is served under a lease of that group, so no more is needed.
 async fn report_meta_leader(raft: MetaRaft, state: Arc<MetaState>, sightings: mpsc::Sender<LeaderSighting>) {
-    let mut changes = raft.server_metrics();
+    let mut changes = RoleChanges::new(&raft);
     loop {
         let (term, leader) = state.leader(&raft);
         let replica = state.replica;
         let leads_here = leader == Some(replica);
         let led_before = state.led_before(&raft);
         let sighting = LeaderSighting { group: GroupId::META, replica, term, leader, led_before, leads_here };
-        if sightings.send(sighting).await.is_err() || changes.changed().await.is_err() {
+        if sightings.send(sighting).await.is_err() || !changes.next().await {
             return;
         }
     }
@@ -393,7 +391,7 @@ impl MetaReplica {
         let log = seed.log.group(group, replica);
         let state = Arc::new(MetaState::new(replica, seed.nonce, term_of(&log), seed.level.clone(), Some(known)));
         let machine = MetaMachine::open(seed.disk.clone(), state.clone(), log.clone(), seed.directory(group, replica))?;
-        seed.wait_out_lost_leases(log.vote().is_some()).await;
+        seed.wait_out_lost_leases(replica, &log).await;
         if let Some(founding) = founding {
             begin(&log, replica, &founding).await?;
         }

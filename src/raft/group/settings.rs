@@ -35,7 +35,7 @@ impl Timers {
             max_payload_entries: 64,
             enable_pre_vote: Some(true),
             allow_log_reversion: Some(may_lose),
-            // A restarted leader must win an election: it could otherwise serve what it had not applied.
+            // A restarted leader does not stand at once. That election has no pre-vote, and would depose a successor.
             enable_leader_restore: Some(false),
             // Snapshots and purges are triggered by the log's size in bytes; see `raft/group/maintenance.rs`.
             snapshot_policy: openraft::SnapshotPolicy::Never,

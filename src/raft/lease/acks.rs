@@ -1,10 +1,9 @@
 //! Tracks what each follower has acknowledged: when it last accepted this node's leadership, which extends the lease,
 //! and up to which entry, which paces the appends (`transport/pace.rs`).
 //!
-//! § Acknowledgements are tracked here, where requests are sent, and not taken from openraft. Its
-//! `Leader::last_quorum_acked` dates an acknowledgement by the newest request that ends at the same log id, even if
-//! that request is still unanswered, so a slow follower could be credited with a time after its last contact. Here an
-//! acknowledgement is dated just before the answered request itself was queued.
+//! § Acknowledgements are tracked here, where requests are sent, and not taken from openraft. Its clock stops while the
+//! machine is suspended, and it cannot tell a promise from an ordinary answer. Here an acknowledgement is dated just
+//! before the answered request itself was queued.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

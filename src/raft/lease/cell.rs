@@ -6,7 +6,7 @@
 //!
 //! § The deadline is the last quorum acknowledgement plus half of the followers' lease (the maximum election timeout).
 //! It is measured on CLOCK_BOOTTIME, which keeps running while the machine is suspended. openraft uses CLOCK_MONOTONIC,
-//! which does not, and dates acknowledgements too late, so `raft/lease/acks.rs` tracks them instead.
+//! which does not, so `raft/lease/acks.rs` tracks the acknowledgements instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
@@ -108,7 +108,8 @@ impl LeaseCell {
 
     /// § Revokes any lease that does not belong to `candidate`. This must happen before this replica's vote for
     /// `candidate` is sent, because a leader elected with that vote serves writes that reads under the old lease would
-    /// miss.
+    /// miss. The candidate may be this replica itself in a later term: its followers then vote for it at once, which
+    /// ends their promises.
     pub fn end_of_others(&self, candidate: LeaderId) {
         if planted::is(Bug::LeaseKeptAcrossTransfer) {
             return;

@@ -11,7 +11,9 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::cluster::ReplicaId;
 use crate::raft::disk::{is_full, named, replace_file};
+use crate::raft::types::Vote;
 
 const FILE_NAME: &str = "election-timeout-ms";
 
@@ -33,6 +35,29 @@ pub fn renew(directory: &Path, timeout: Duration) -> io::Result<Duration> {
 /// How long a restarted node must not vote. This outlasts any lease that rests on an answer from before the restart.
 pub fn wait_after_restart(promised: Duration) -> Duration {
     promised.mul_f32(1.2)
+}
+
+/// The election timeouts that decide how long a restarted replica waits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// What `renew` has returned.
+    pub promised: Duration,
+    /// The maximum election timeout that the replica runs with now.
+    pub current: Duration,
+}
+
+/// How long after the process's start openraft may be started for replica `own`, whose stored vote is `vote`.
+///
+/// § The replica must not vote before `wait_after_restart`. If it followed an elected leader, openraft refuses votes
+/// for one election timeout from its own start, as if it had just had a heartbeat. The replica takes entries meanwhile.
+pub(crate) fn start_delay(own: ReplicaId, vote: Option<Vote>, Timeouts { promised, current }: Timeouts) -> Duration {
+    match vote {
+        None => Duration::ZERO,
+        Some(vote) if vote.committed && vote.leader_id.node_id != own.0 => {
+            wait_after_restart(promised).saturating_sub(current)
+        }
+        Some(_) => wait_after_restart(promised),
+    }
 }
 
 /// Stores `timeout` as the longest promise that this node has outstanding.
@@ -72,5 +97,18 @@ mod tests {
         fs::write(directory.path().join(FILE_NAME), "soon").expect("writes");
         let error = renew(directory.path(), short).expect_err("refused").to_string();
         assert!(error.contains(FILE_NAME) && error.contains("damaged"), "{error}");
+    }
+
+    #[test]
+    fn only_a_follower_starts_before_its_promise_has_run_out() {
+        let [short, long] = [400, 4000].map(Duration::from_millis);
+        let delay = |vote, promised| start_delay(ReplicaId(1), vote, Timeouts { promised, current: short });
+        for promised in [short, long] {
+            let whole = wait_after_restart(promised);
+            assert_eq!(delay(None, promised), Duration::ZERO);
+            assert_eq!(delay(Some(Vote::new_committed(3, 2)), promised) + short, whole);
+            assert_eq!(delay(Some(Vote::new(3, 2)), promised), whole, "it voted for a candidate");
+            assert_eq!(delay(Some(Vote::new_committed(3, 1)), promised), whole, "it led");
+        }
     }
 }

@@ -7,6 +7,7 @@
 //! | `held` | one entry of a tail, with or without its payload |
 //! | `place` | where an entry's payload is on disk, and reading it back |
 //! | `store` | openraft's storage traits on a replica's log |
+//! | `committed` | reading committed entries in pieces, for the state machines |
 //! | `queue` | the writer's input queue, which is fair between replicas |
 //! | `writer` | the writer thread: drain the queue, write, fdatasync, call back |
 //! | `segments` | the segment files: appending batches and deleting old segments |
@@ -27,6 +28,7 @@
 
 mod apply_marks;
 mod background_sync;
+mod committed;
 mod direct;
 mod disk;
 mod durable_lsn;
@@ -62,6 +64,7 @@ mod tests_moved;
 mod writer;
 
 pub(crate) use apply_marks::{ReplicaMarks, Suspect};
+pub(crate) use committed::Committed;
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;

@@ -16,9 +16,11 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking;
 use crate::raft::disk::JOIN_OR_SALVAGE;
 use crate::raft::lease::LeaseCell;
+use crate::raft::log::committed::stub;
 use crate::raft::log::format::{LogKey, Record, put_entry};
 use crate::raft::log::place::Found;
 use crate::raft::log::queue::{Item, Queue, Waiter};
@@ -318,31 +320,34 @@ impl RaftLogReader<TypeConfig> for GroupLog {
         read(found).await
     }
 
+    /// Yields stubs, because openraft uses this stream only to apply entries; see `committed.rs`.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (next, end) = bounds(&range);
-        let log = self.clone();
-        let chunks = stream::unfold(next, move |next| {
-            let log = log.clone();
-            async move {
-                match log.entries(next, end).await {
-                    Ok(entries) => {
-                        let next = entries.last()?.log_id.index + 1;
-                        // openraft uses this stream only to apply entries.
-                        log.tail.lock().applied_end = next;
-                        Some((entries.into_iter().map(Ok).collect(), next))
-                    }
-                    Err(error) => Some((vec![Err(error)], end)),
+        let log = &*self;
+        let pieces = stream::unfold(next, move |next| async move {
+            if next >= end {
+                return None;
+            }
+            // A replay asks for the whole log, and this thread also answers heartbeats.
+            tokio::task::coop::consume_budget().await;
+            match log.places(next, end) {
+                Ok(found) => {
+                    let next = found.last()?.log_id().index + 1;
+                    Some((found.into_iter().map(stub).map(Ok).collect(), next))
                 }
+                Err(error) => Some((vec![Err(error)], end)),
             }
         });
-        chunks.flat_map(stream::iter::<Vec<_>>)
+        pieces.flat_map(stream::iter::<Vec<_>>)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.vote())
+        // openraft keeps a restarted replica from voting only if the stored vote is committed.
+        let keeps_promise = !planted::is(Bug::NoWaitAfterRestart);
+        Ok(self.vote().map(|vote| Vote { committed: vote.committed && keeps_promise, ..vote }))
     }
 }
 

@@ -107,6 +107,21 @@ async fn votes_entries_and_purges_survive_a_restart() {
     assert_eq!((other.vote(), other.last_log_id()), (None, None), "another replica's log is another log");
 }
 
+/// After a transfer has timed out, the leader stands again, and its followers vote for it although they have promised
+/// not to vote. openraft stores the candidate's vote before it asks them.
+#[tokio::test]
+async fn a_leader_that_stands_again_has_no_lease_once_its_vote_is_stored() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node_log = open(directory.path());
+    let mut log = node_log.group(KEY.0, KEY.1);
+    let leader = LeaderId { term: 3, node_id: KEY.1.0 };
+    log.lease.extend(leader, None);
+    assert!(log.lease.get().is_some());
+    log.save_vote(&Vote::new(4, KEY.1.0)).await.expect("saves");
+    log.lease.extend(leader, None);
+    assert!(log.lease.get().is_none());
+}
+
 #[tokio::test]
 async fn a_purged_entry_is_an_error_to_apply_and_nothing_to_replicate() {
     let directory = tempfile::tempdir().expect("a directory");

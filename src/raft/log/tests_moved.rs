@@ -48,11 +48,19 @@ fn in_memory(log: &GroupLog) -> Vec<u64> {
     tail.range(0, u64::MAX).filter(Found::is_here).map(|found| found.log_id().index).collect()
 }
 
+/// The entries in `range` as a state machine gets them.
+async fn applied(log: &mut GroupLog, range: std::ops::Range<u64>) -> std::io::Result<Vec<Entry>> {
+    let stubs: Vec<_> = log.entries_stream(range).await.map(|stub| Ok((stub?, None))).collect().await;
+    let (mut committed, mut entries) = (Committed::new(log.clone(), futures_util::stream::iter(stubs)), Vec::new());
+    while let Some((entry, _)) = committed.next().await? {
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
 async fn check(log: &mut GroupLog, wanted: &[Entry]) {
     assert_eq!(log.try_get_log_entries(..).await.expect("reads"), wanted);
-    let streamed: Vec<Entry> =
-        log.entries_stream(wanted[0].log_id.index..).await.map(|entry| entry.expect("reads")).collect().await;
-    assert_eq!(streamed, wanted);
+    assert_eq!(applied(log, wanted[0].log_id.index..u64::MAX).await.expect("reads"), wanted);
     let mut limited = Vec::new();
     while let Some(next) = wanted.get(limited.len()) {
         let some = log.limited_get_log_entries(next.log_id.index, u64::MAX).await.expect("reads");
@@ -172,6 +180,33 @@ async fn damage_in_a_moved_entry_is_an_error_that_says_where() {
     assert_eq!(group.limited_get_log_entries(4, 6).await.expect("reads").len(), 2);
     let error = group.limited_get_log_entries(3, 6).await.expect_err("damaged").to_string();
     assert!(error.contains("wal-") && error.contains(&format!("offset {at}")), "{error}");
-    let streamed: Vec<_> = group.entries_stream(3..6).await.collect().await;
-    assert!(streamed.len() == 1 && streamed[0].is_err(), "{streamed:?}");
+    applied(&mut group, 3..6).await.expect_err("damaged");
+}
+
+#[tokio::test]
+async fn an_apply_of_the_whole_log_holds_only_one_read_in_memory() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (_log, mut group) = open(directory.path());
+    let length = READ_BYTES_MAX as usize / 3;
+    group.blocking_append((0..8).map(|index| entry(1, index, length))).await.expect("appends");
+    let stubs: Vec<Entry> = group.entries_stream(0..7).await.map(|stub| stub.expect("reads")).collect().await;
+    assert!(stubs.len() == 7 && stubs.iter().all(|stub| super::format::payload(stub).is_empty()));
+    let stubs = futures_util::stream::iter(stubs).map(|stub| Ok((stub, None)));
+    let (mut committed, mut read_ends) = (Committed::new(group.clone(), stubs), Vec::new());
+    while let Some((found, _)) = committed.next().await.expect("reads") {
+        assert_eq!(found, entry(1, read_ends.len() as u64, length));
+        read_ends.push(group.tail.lock().applied_end);
+    }
+    assert_eq!(read_ends, [2, 2, 4, 4, 6, 6, 7], "entry 7 is not committed");
+}
+
+#[tokio::test]
+async fn a_stub_whose_entry_was_replaced_is_an_error() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (_log, mut group) = open(directory.path());
+    group.blocking_append([entry(1, 0, 10)]).await.expect("appends");
+    let stubs: Vec<_> = group.entries_stream(0..1).await.map(|stub| Ok((stub?, None))).collect().await;
+    group.truncate_after(None).await.expect("truncates");
+    group.blocking_append([entry(2, 0, 10)]).await.expect("appends");
+    assert!(Committed::new(group, futures_util::stream::iter(stubs)).next().await.is_err());
 }

@@ -14,7 +14,6 @@ use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
 use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
 use crate::keyspace::{Change, Keyspace};
 use crate::metrics::GroupMetrics;
-use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::{LeaseCell, Progress};
 use crate::raft::log::ReplicaMarks;
@@ -121,7 +120,6 @@ impl std::fmt::Debug for GroupState {
 impl GroupState {
     /// `found_last` is the log's last entry, found at start.
     pub fn new(id: GroupId, replica: ReplicaId, nonce: u64, keyspace: Keyspace, found_last: Option<LogId>) -> Self {
-        let nonce = if planted::is(Bug::PendingKeyWithoutNonce) { 0 } else { nonce };
         Self {
             id,
             replica,
@@ -299,8 +297,8 @@ impl GroupState {
     }
 
     /// § Ends a sole voter's endless lease when an entry that names other voters is applied. That is early enough:
-    /// openraft proposes the change that lets them elect a leader by themselves only after this joint entry is applied
-    /// here.
+    /// the change that lets them elect a leader by themselves is proposed only after this joint entry is applied here
+    /// (`raft/group/membership.rs`).
     pub fn apply_membership(&self, membership: StoredMembership) {
         let mut applied = self.applied.lock();
         applied.membership = membership;

@@ -4,14 +4,14 @@
 use std::io;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::Stream;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
-use crate::raft::log::{GroupLog, ReplicaMarks};
+use crate::raft::log::{Committed, GroupLog, ReplicaMarks};
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, InMemory, SnapshotFile};
 use crate::raft::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
 use crate::raft::state_machine::catch_up::GrowthGate;
@@ -91,13 +91,12 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         Ok((applied.log_id, applied.membership))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, stubs: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
     {
-        let mut applied = 0;
-        while let Some(entry) = entries.next().await {
-            let (entry, responder) = entry?;
+        let (mut entries, mut applied) = (Committed::new(self.log.clone(), stubs), 0);
+        while let Some((entry, responder)) = entries.next().await? {
             if self.state.take_ahead() {
                 responder.into_iter().for_each(|responder| responder.send(()));
                 continue;

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::backlog::Unwritten;
 use super::codec::{AppendRequest, encode_append_answer};
 use super::errors::Refusal;
 use super::frame::Kind;
@@ -26,8 +27,9 @@ const APPENDS_WAITING_MAX: usize = 256;
 
 #[derive(Default)]
 struct Waiting {
-    /// The id of each unanswered request, with the vote of the leader that sent it.
-    requests: VecDeque<(u64, Vote)>,
+    /// The id of each unanswered request, the vote of the leader that sent it, and its place in the replica's backlog
+    /// if it has entries.
+    requests: VecDeque<(u64, Vote, Option<Unwritten>)>,
     /// The vote of the leader whose request was accepted last. That leader's later requests follow entries that this
     /// replica has, unless a request was refused in between.
     accepted: Option<Vote>,
@@ -62,10 +64,12 @@ impl AppendStream {
         let (ids, replica) = (Arc::clone(&waiting), Arc::clone(&registered));
         let pump = async move {
             let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
-            let answers = if kind == Kind::Heartbeat && link.carries(PROMISE_LEVEL) {
-                heartbeats::answer_all(replica.port.clone(), requests)
-            } else {
+            let answers = if kind != Kind::Heartbeat {
                 replica.port.stream_append(requests).map(Answer::Core).boxed()
+            } else if link.carries(PROMISE_LEVEL) {
+                heartbeats::answer_all(Arc::clone(&replica), requests)
+            } else {
+                heartbeats::ordinary_answers(&replica, requests).map(Answer::Core).boxed()
             };
             tokio::select! {
                 biased;
@@ -74,7 +78,7 @@ impl AppendStream {
             }
             let mut ids = ids.lock();
             ids.ended = true;
-            ids.requests.drain(..).for_each(|(request, _)| link.refuse(request, Refusal::Stopped));
+            ids.requests.drain(..).for_each(|(request, ..)| link.refuse(request, Refusal::Stopped));
         };
         tasks.spawn_on(&runtime, pump);
         Self { registered, waiting, input }
@@ -95,8 +99,9 @@ impl AppendStream {
         }
         let (unsent_commit, vote) = (append.leader_commit, append.vote);
         append.leader_commit = waiting.commit_here(&append);
+        let has_entries = !append.entries.is_empty();
         match self.input.try_send(append) {
-            Ok(()) => waiting.requests.push_back((request, vote)),
+            Ok(()) => waiting.requests.push_back((request, vote, has_entries.then(|| self.registered.backlog.enter()))),
             Err(mpsc::error::TrySendError::Full(_)) => link.refuse(request, Refusal::Busy),
             Err(mpsc::error::TrySendError::Closed(append)) => {
                 return Err(AppendRequest { leader_commit: unsent_commit, ..append });
@@ -116,7 +121,8 @@ async fn answer_in_order(
         // The core may answer while `push` still holds the lock. Once the lock is free, the id is queued.
         let request = {
             let mut waiting = waiting.lock();
-            let (request, vote) = waiting.requests.pop_front().expect("openraft answers each request once, in order");
+            let (request, vote, _) =
+                waiting.requests.pop_front().expect("openraft answers each request once, in order");
             match answer {
                 Answer::Core(Ok(Ok(_))) => waiting.accepted = Some(vote),
                 Answer::Core(_) => (),

@@ -15,21 +15,23 @@
 //! snapshot chunk transfer u64 | offset u64 | bytes                             answer: empty
 //! snapshot end   transfer u64 | crc32 of the file u32                          answer: postcard of SnapshotResponse
 //! ask            kind u8 | bytes                                               answer: bytes
-//! vote, pre-vote, transfer leader and their answers    postcard of openraft's types
+//! vote, pre-vote postcard of `VoteCall`                                        answer: postcard of VoteResponse
+//! transfer leader and its answer                       postcard of openraft's types
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::impls::leader_id_adv::LeaderId;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{StreamAppendError, StreamAppendResult, VoteRequest};
 use openraft::{EntryPayload, Membership};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::errors::{LinkError, Refusal};
 use super::lanes::Body;
 use crate::raft::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
 
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+/// An append's answer as the protocol carries it, without openraft's hint on where two logs diverge.
 pub type AppendResult = StreamAppendResult<TypeConfig>;
 
 /// Batches of at least this size are sent without copying. Smaller ones are copied into the message.
@@ -169,6 +171,39 @@ pub fn encode_rare(message: &impl Serialize) -> Bytes {
 
 pub fn decode_rare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LinkError> {
     postcard::from_bytes(bytes).map_err(|_| LinkError::Damaged("message is not what its kind says"))
+}
+
+/// A request for a vote or a pre-vote. openraft's own type names the leader that handed over to the candidate, where
+/// the protocol has only a flag.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct VoteCall {
+    vote: Vote,
+    last_log_id: Option<LogId>,
+    is_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for VoteCall {
+    fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<TypeConfig>) -> Self {
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl VoteCall {
+    /// The request for a voter whose stored vote is `own`.
+    ///
+    /// § A transfer releases a voter only from its promise to the leader that handed over, and has revoked its lease.
+    /// The candidate stands in the term after that leader's, so a delayed request cannot break a later leader's lease.
+    /// If a term has two leaders, only one of them commits an entry, and only that one has a lease or hands over.
+    pub fn into_request(self, own: Option<Vote>) -> VoteRequest<TypeConfig> {
+        let Self { vote, last_log_id, is_transfer } = self;
+        let is_predecessor =
+            |own: &Vote| own.committed && own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+        VoteRequest {
+            vote,
+            last_log_id,
+            leadership_transfer_from: own.filter(|own| is_transfer && is_predecessor(own)),
+        }
+    }
 }
 
 /// The first frame of a snapshot transfer. `SnapshotChunk` frames and a `SnapshotEnd` follow.
@@ -438,7 +473,7 @@ mod tests {
             SnapshotBegin::decode(body.clone()).ok();
             SnapshotChunk::decode(body.clone()).ok();
             SnapshotEnd::decode(body.clone()).ok();
-            decode_rare::<openraft::raft::VoteRequest<TypeConfig>>(&body).ok();
+            decode_rare::<VoteCall>(&body).ok();
         }
     }
 
@@ -446,11 +481,12 @@ mod tests {
     /// hold votes and memberships in the same form.
     #[test]
     fn openrafts_types_have_the_bytes_that_release_0_1_reads() {
-        use openraft::raft::{SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+        use openraft::raft::{SnapshotResponse, TransferLeaderRequest, VoteResponse};
         let leader_id = LeaderId { term: 4, node_id: 5 };
         let (vote, last) = (Vote { leader_id, committed: true }, Some(LogId { leader_id, index: 6 }));
-        let request = VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true };
-        assert_eq!(encode_rare(&request)[..], [4, 5, 1, 1, 4, 5, 6, 1]);
+        let request = VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer_from: Some(vote) };
+        assert_eq!(encode_rare(&VoteCall::from(request))[..], [4, 5, 1, 1, 4, 5, 6, 1]);
+        assert_eq!(encode_rare(&VoteCall::from(VoteRequest::new(vote, last)))[..], [4, 5, 1, 1, 4, 5, 6, 0]);
         assert_eq!(encode_rare(&VoteResponse::<TypeConfig>::new(vote, last, false))[..], [4, 5, 1, 0, 1, 4, 5, 6]);
         assert_eq!(encode_rare(&TransferLeaderRequest::<TypeConfig>::new(vote, 7, last))[..], [4, 5, 1, 7, 1, 4, 5, 6]);
         assert_eq!(encode_rare(&SnapshotResponse::<TypeConfig>::new(vote))[..], [4, 5, 1]);
@@ -458,6 +494,21 @@ mod tests {
         let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, members) };
         let expected = [&[1, 4, 5, 6, 1, 4, 5, 6, 1, 1, 7, 1, 7][..], &[9; 20], &[0]].concat();
         assert_eq!(encode_rare(&meta)[..], expected);
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_in_the_term_before() {
+        for (is_transfer, own, overrides) in [
+            (true, Vote::new_committed(4, 1), true),
+            (false, Vote::new_committed(4, 1), false),
+            (true, Vote::new_committed(5, 1), false),
+            (true, Vote::new_committed(3, 1), false),
+            (true, Vote::new_committed(u64::MAX, 1), false),
+            (true, Vote::new(4, 1), false),
+        ] {
+            let request = VoteCall { vote: Vote::new(5, 2), last_log_id: None, is_transfer }.into_request(Some(own));
+            assert_eq!(request.leadership_transfer_from, overrides.then_some(own), "{own}");
+        }
     }
 
     #[test]

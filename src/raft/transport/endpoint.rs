@@ -322,7 +322,7 @@ impl Transport {
     }
 
     /// Registers a replica, so that frames addressed to exactly this id reach it. Call this on the replica's runtime,
-    /// and only once the replica may vote (§ a restarted voter stays silent for a while). Received snapshots are
+    /// and only once the replica may vote (§ see `lease/restart_vote_delay.rs`). Received snapshots are
     /// written to the directory in `snapshots`, which must exist and be on the same file system as their final
     /// location.
     pub fn register<SM>(&self, group: GroupId, replica: ReplicaId, raft: Raft<TypeConfig, SM>, snapshots: ReplicaPlace)

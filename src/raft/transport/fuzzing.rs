@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 
 use super::codec::{
-    AppendResult, SnapshotBegin, SnapshotChunk, SnapshotEnd, decode_append, decode_append_answer, decode_rare,
-    decode_reply, encode_append, encode_append_answer,
+    AppendResult, SnapshotBegin, SnapshotChunk, SnapshotEnd, VoteCall, decode_append, decode_append_answer,
+    decode_rare, decode_reply, encode_append, encode_append_answer,
 };
 use super::frame::{Frame, FrameReader};
 use super::lanes::Body;
@@ -57,7 +57,7 @@ fn decode(body: &Bytes) {
     let _ = SnapshotBegin::decode(body.clone());
     let _ = SnapshotChunk::decode(body.clone());
     let _ = SnapshotEnd::decode(body.clone());
-    let _ = decode_rare::<openraft::raft::VoteRequest<TypeConfig>>(body);
+    let _ = decode_rare::<VoteCall>(body);
     let _ = decode_rare::<openraft::raft::VoteResponse<TypeConfig>>(body);
     let _ = decode_rare::<openraft::raft::TransferLeaderRequest<TypeConfig>>(body);
     let _ = decode_rare::<(Vote, openraft::Membership<u64, Member>)>(body);

@@ -1,8 +1,8 @@
 //! Heartbeats on the receiving side, answered without waiting for the disk.
 //!
-//! openraft renews a follower's promise not to vote as soon as a heartbeat arrives, but answers only when all earlier
-//! entries are on the disk. If that answer does not come at once, the leader is told of the promise alone, which is all
-//! that its lease and its ReadIndex need.
+//! openraft renews a follower's promise not to vote as soon as a heartbeat arrives. The ordinary answer is sent only
+//! when all earlier entries are on the disk. If that answer does not come at once, the leader is told of the promise
+//! alone, which is all that its lease and its ReadIndex need.
 //!
 //! * § The promise is read from the Raft core, which is also what refuses votes. The core's vote must equal the
 //!   heartbeat's, and must have been renewed after the heartbeat arrived.
@@ -22,7 +22,7 @@ use openraft::errors::Fatal;
 use openraft::type_config::TypeConfigExt;
 
 use super::codec::{AppendRequest, AppendResult};
-use super::registry::RaftPort;
+use super::registry::Registered;
 use crate::raft::lease::DISK_WAIT_MAX;
 use crate::raft::types::{TypeConfig, Vote};
 
@@ -41,27 +41,48 @@ pub enum Answer {
     },
 }
 
-/// A heartbeat that the core has yet to answer.
+/// A heartbeat whose ordinary answer has not come yet.
 struct Unanswered {
     vote: Vote,
     arrived: InstantOf<TypeConfig>,
     answer: BoxStream<'static, CoreAnswer>,
 }
 
-/// Answers each heartbeat, in order. Like openraft's stream, this one ends after its first error.
-pub fn answer_all(port: Arc<dyn RaftPort>, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, Answer> {
-    let answers = stream::unfold(Some((port, requests, None)), |state| async move {
-        let (port, mut requests, mut oldest) = state?;
-        let answer = answer(port.as_ref(), requests.next().await?, &mut oldest).await?;
-        let goes_on = matches!(answer, Answer::Core(Ok(Ok(_))) | Answer::Promise { .. });
-        Some((answer, goes_on.then_some((port, requests, oldest))))
+/// The core's answers to heartbeats. An acceptance is held back until the appends that arrived earlier are answered.
+///
+/// § openraft waits only for the entries that the heartbeat names, which the follower has acknowledged already. It
+/// would answer at once with a hung disk, and the leader would take that follower for fit to lead or to vote.
+pub fn ordinary_answers(
+    replica: &Registered,
+    requests: BoxStream<'static, AppendRequest>,
+) -> BoxStream<'static, CoreAnswer> {
+    let backlog = Arc::clone(&replica.backlog);
+    let answers = replica.port.stream_append(requests).then(move |answer| {
+        let cleared = backlog.cleared();
+        async move {
+            if matches!(answer, Ok(Ok(_))) {
+                cleared.await;
+            }
+            answer
+        }
     });
     answers.boxed()
 }
 
-/// Answers one heartbeat. `oldest` is the oldest heartbeat that the core has not answered, and its age shows how long
+/// Answers each heartbeat, in order. Like openraft's stream, this one ends after its first error.
+pub fn answer_all(replica: Arc<Registered>, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, Answer> {
+    let answers = stream::unfold(Some((replica, requests, None)), |state| async move {
+        let (replica, mut requests, mut oldest) = state?;
+        let answer = answer(&replica, requests.next().await?, &mut oldest).await?;
+        let goes_on = matches!(answer, Answer::Core(Ok(Ok(_))) | Answer::Promise { .. });
+        Some((answer, goes_on.then_some((replica, requests, oldest))))
+    });
+    answers.boxed()
+}
+
+/// Answers one heartbeat. `oldest` is the oldest heartbeat without an ordinary answer, and its age shows how long
 /// the disk is taking. Returns `None` to end the stream.
-async fn answer(port: &dyn RaftPort, request: AppendRequest, oldest: &mut Option<Unanswered>) -> Option<Answer> {
+async fn answer(replica: &Registered, request: AppendRequest, oldest: &mut Option<Unanswered>) -> Option<Answer> {
     let mut accepted = None;
     if let Some(Unanswered { vote, arrived, answer }) = oldest {
         let is_hung = TypeConfig::now() - *arrived > DISK_WAIT_MAX;
@@ -73,10 +94,10 @@ async fn answer(port: &dyn RaftPort, request: AppendRequest, oldest: &mut Option
         }
     }
     let (vote, arrived) = (request.vote, TypeConfig::now());
-    let mut answer = port.stream_append(stream::iter([request]).boxed());
+    let mut answer = ordinary_answers(replica, stream::iter([request]).boxed());
     let has_promised = async {
         tokio::time::sleep(ANSWER_WAIT).await;
-        port.has_renewed(vote, arrived).await
+        replica.port.has_renewed(vote, arrived).await
     };
     tokio::select! {
         biased;

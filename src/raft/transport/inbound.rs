@@ -14,7 +14,7 @@ use tokio::io::AsyncRead;
 
 use super::appends::AppendStream;
 use super::channel_frames::ChannelFrame;
-use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd};
+use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd, VoteCall};
 use super::endpoint::Shared;
 use super::errors::{LinkError, Refusal};
 use super::frame::{Frame, FrameReader, Header, Kind};
@@ -187,8 +187,12 @@ impl<'a> Inbound<'a> {
                     self.append(registered, header, append);
                 }
             }
-            Kind::Vote => self.call(&registered, request, &body, |port, vote| port.vote(vote))?,
-            Kind::PreVote => self.call(&registered, request, &body, |port, vote| port.pre_vote(vote))?,
+            Kind::Vote => self.call(&registered, request, &body, |port, call: VoteCall| {
+                port.vote(call.into_request(port.stored_vote()))
+            })?,
+            Kind::PreVote => {
+                self.call(&registered, request, &body, |port, call: VoteCall| port.pre_vote(call.into_request(None)))?
+            }
             Kind::TransferLeader => self.call(&registered, request, &body, |port, to| port.transfer_leader(to))?,
             Kind::SnapshotBegin => {
                 let begin = SnapshotBegin::decode(body)?;

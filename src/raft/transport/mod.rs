@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `endpoint` | the interface for the rest of the node: peers, replicas, hints, asks, shutdown |
 //! | `network` | openraft's client side: encode, queue, await the reply |
+//! | `pace`, `source` | when appends go to a follower, and taking them from openraft |
 //! | `peer` | accepting a connection, and running it until it ends |
 //! | `dial`, `whereabouts` | dialling a peer at its registered address, and where hints suggest |
 //! | `challenge`, `handshake` | a connection's first bytes: proofs of the cluster key, then identities |
@@ -14,7 +15,7 @@
 //! | `registry` | the local replicas that can receive frames |
 //! | `appends` | appends on the receiving side, pipelined |
 //! | `ask_kinds` | the questions that nodes ask each other, and their feature levels |
-//! | `heartbeats` | heartbeats on the receiving side, which do not wait for the disk |
+//! | `heartbeats`, `backlog` | heartbeats on the receiving side, which do not wait for the disk |
 //! | `messages` | published messages: their records and queues |
 //! | `channels`, `channel_frames` | streams of messages for forwarded requests |
 //! | `throttle` | rate limit for log messages about refused connections |
@@ -24,6 +25,7 @@
 
 mod appends;
 mod ask_kinds;
+mod backlog;
 mod challenge;
 mod channel_frames;
 mod channels;
@@ -48,6 +50,7 @@ mod peer;
 mod receive_snapshot;
 mod registry;
 mod send_snapshot;
+mod source;
 mod stats;
 mod tasks;
 mod throttle;

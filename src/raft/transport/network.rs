@@ -2,29 +2,30 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    SnapshotResponse, StreamAppendError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, watch};
 
-use super::codec::{self, AppendRequest, AppendResult};
+use super::codec::{self, AppendRequest, AppendResult, VoteCall};
 use super::endpoint::Shared;
 use super::errors::{CallError, Refusal};
 use super::frame::{Header, Kind};
 use super::lanes::Body;
 use super::registry::Registered;
+use super::source::Source;
 use super::{pace, send_snapshot};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
@@ -40,6 +41,9 @@ const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// append is sent alone. The replication task waits for this window; the Raft core does not.
 const WINDOW_KIB: u32 = 8 * 1024;
 const BACKOFF_MS: [u64; 5] = [20, 50, 100, 200, 500];
+
+/// An append's outcome as openraft takes it.
+type Answer = Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Makes the clients of one group.
 #[derive(Clone)]
@@ -135,12 +139,18 @@ impl PeerNetwork {
         self.shared.link(self.node).ok_or(CallError::NotConnected)?.request(self.header(kind), body)
     }
 
+    /// Sends the requests, pipelined, and yields their answers in order.
+    fn send_all<S>(&self, requests: S) -> impl Stream<Item = Answer> + Send + use<S>
+    where
+        S: Stream<Item = AppendRequest> + Send,
+    {
+        let network = self.clone();
+        requests.then(move |request| network.clone().enqueue_append(request)).buffered(APPENDS_IN_FLIGHT_MAX)
+    }
+
     /// Waits for room in the window and queues an append. The inner future yields the answer. Appends are queued one
     /// after another, so they reach the wire in log order.
-    async fn enqueue_append(
-        self,
-        mut request: AppendRequest,
-    ) -> impl Future<Output = Result<AppendResult, RPCError<TypeConfig>>> + Send + use<> {
+    async fn enqueue_append(self, mut request: AppendRequest) -> impl Future<Output = Answer> + Send + use<> {
         if let Some(progress) = &self.progress {
             request.leader_commit = progress.commit_to_tell(request.leader_commit);
         }
@@ -165,7 +175,8 @@ impl PeerNetwork {
         });
         async move {
             let (_place, reply) = queued.map_err(unreachable)?;
-            if planted::is(Bug::AcknowledgeBeforeQuorum) && last.is_some() {
+            if planted::is(Bug::AcknowledgeBeforeQuorum) && last.is_some() && durable.is_some() {
+                // Not before a real acknowledgement, or openraft would stop at once over a log that has gone backwards.
                 return Ok(Ok(last));
             }
             let answer = tokio::select! {
@@ -178,14 +189,14 @@ impl PeerNetwork {
                 // § This acknowledges no entry. openraft uses a heartbeat's answer only for its timing.
                 return Ok(Ok(None));
             }
-            let result = answer.map_err(unreachable)?;
+            let result: AppendResult = answer.map_err(unreachable)?;
             if matches!(&result, Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= durable) {
                 return Err(self.refuse_rollback());
             }
             if let Ok(acked) = &result {
                 self.acks.record(self.target, leader, sent, last.and(*acked).map(|acked| acked.index));
             }
-            Ok(result)
+            Ok(result.map_err(Into::into))
         }
     }
 
@@ -230,36 +241,45 @@ fn unreachable(error: CallError) -> RPCError<TypeConfig> {
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     type SnapshotData = SnapshotFile;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendRequest,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Answer {
         let exchange = async { self.clone().enqueue_append(request).await.await };
         let answer = tokio::time::timeout(option.soft_ttl(), exchange).await;
-        Ok(answer.unwrap_or(Err(unreachable(CallError::TimedOut)))?.into())
+        answer.unwrap_or(Err(unreachable(CallError::TimedOut)))
     }
 
-    /// The timeout in `option` is not used. It is meant for one exchange, and entries may take longer than a heartbeat
-    /// to reach the follower's disk. The link detects a dead peer (see `link.rs`).
+    /// § A heartbeat's stream ends at the timeout in `option`. openraft sends a follower no further heartbeat until
+    /// then, so one slow answer would otherwise cause an election.
+    ///
+    /// Other streams ignore the timeout. It is meant for one exchange, and entries may take longer than a heartbeat to
+    /// reach the follower's disk. The link detects a dead peer (see `link.rs`).
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let network = self.clone();
-        let requests = match self.group {
+        let answers = if self.append_kind == Kind::Heartbeat {
+            // The stream has one request. `timeout` looks for its answer first, so a busy leader loses none that has
+            // come.
+            let mut answers = Box::pin(self.send_all(input));
+            let answer = async move { tokio::time::timeout(option.hard_ttl(), answers.next()).await.ok().flatten() };
+            stream::once(answer).filter_map(std::future::ready).boxed()
+        } else if self.group == GroupId::META {
             // The meta group is not paced: clients of a frozen slot wait until its followers learn of a commit.
-            GroupId::META => input.left_stream(),
-            _ => pace::paced(input, Arc::clone(&self.acks), self.progress.clone(), self.target).right_stream(),
+            self.send_all(input).boxed()
+        } else {
+            let source = Source::new(input);
+            let paced = pace::paced(source.requests(), Arc::clone(&self.acks), self.progress.clone(), self.target);
+            let mut answers = Box::pin(self.send_all(paced));
+            let poll = move |context: &mut Context<'_>| {
+                let answer = answers.poll_next_unpin(context);
+                source.resume(context);
+                answer
+            };
+            stream::poll_fn(poll).boxed()
         };
-        let answers = requests
-            .then(move |request| network.clone().enqueue_append(request))
-            .buffered(APPENDS_IN_FLIGHT_MAX)
-            .boxed();
         Box::pin(async move { Ok(answers) })
     }
 
@@ -268,7 +288,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::Vote, &request, option.soft_ttl()).await
+        self.call(Kind::Vote, &VoteCall::from(request), option.soft_ttl()).await
     }
 
     /// § Sends a real request. openraft's default grants without asking, so every isolated node would raise its term.
@@ -277,7 +297,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::PreVote, &request, option.soft_ttl()).await
+        self.call(Kind::PreVote, &VoteCall::from(request), option.soft_ttl()).await
     }
 
     async fn full_snapshot(

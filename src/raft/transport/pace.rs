@@ -41,7 +41,7 @@ const FULL_BYTES: u64 = 64 * 1024;
 ///
 /// A request that holds only a commit index is dropped, and never answered, if a later request overtakes it. That is
 /// safe because openraft does not count answers. The answer to the later request says all that the earlier answer
-/// would, and is credited with the time at which the last of the requests was made, which is before it was sent.
+/// would, and is credited with the time at which one of the requests was made, which is before it was sent.
 /// openraft merges entries by itself: when it is asked for the next request, it includes all available entries.
 pub fn paced<S>(
     input: S,

@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
+use super::backlog::Backlog;
 use super::codec::{AppendRequest, AppendResult};
 use crate::cluster::{GroupId, ReplicaId};
 use crate::config::Storage;
@@ -53,6 +54,10 @@ pub trait RaftPort: Send + Sync + 'static {
     fn has_renewed(&self, _vote: Vote, _since: InstantOf<TypeConfig>) -> BoxFuture<'static, bool> {
         Box::pin(std::future::ready(false))
     }
+    /// The vote that the replica has stored last.
+    fn stored_vote(&self) -> Option<Vote> {
+        None
+    }
 }
 
 /// Answers are `None` when the core has stopped.
@@ -64,7 +69,7 @@ where
         &self,
         input: BoxStream<'static, AppendRequest>,
     ) -> BoxStream<'static, Result<AppendResult, Fatal<TypeConfig>>> {
-        Raft::stream_append(self, input).boxed()
+        Raft::stream_append(self, input).map(|answer| Ok(answer?.map_err(Into::into))).boxed()
     }
 
     fn vote(&self, request: VoteRequest<TypeConfig>) -> BoxFuture<'static, Option<VoteResponse<TypeConfig>>> {
@@ -120,6 +125,10 @@ where
             own.is_ok_and(|(own, renewed)| own == vote && vote.committed && renewed >= Some(since))
         })
     }
+
+    fn stored_vote(&self) -> Option<Vote> {
+        Some(self.server_metrics().borrow_watched().vote)
+    }
 }
 
 /// The node's resources that the transport needs in order to serve a replica.
@@ -147,6 +156,7 @@ pub struct Registered {
     pub place: ReplicaPlace,
     /// The runtime the replica lives on; its requests are served there.
     pub runtime: Handle,
+    pub(super) backlog: Arc<Backlog>,
     /// Closed when the replica is deregistered.
     gone: watch::Sender<()>,
 }
@@ -173,7 +183,8 @@ impl Registry {
     /// Must be called on the runtime the replica lives on. Replaces an earlier registration of the same id.
     pub fn register(&self, group: GroupId, replica: ReplicaId, port: Arc<dyn RaftPort>, place: ReplicaPlace) {
         let (gone, here) = watch::channel(());
-        let registered = Registered { group, replica, port, place, runtime: Handle::current(), gone };
+        let registered =
+            Registered { group, replica, port, place, runtime: Handle::current(), backlog: Arc::default(), gone };
         self.replicas.write().insert((group, replica), Place { registered: Arc::new(registered), _here: here });
     }
 

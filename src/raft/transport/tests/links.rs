@@ -256,7 +256,7 @@ async fn control_overtakes_a_bulk_of_50_mb() {
         until("the bulk is queued", || nodes[0].transport.peers()[0].requests_pending > 0).await;
         control.vote(VoteRequest::new(vote(), None), option()).await
     });
-    appended.unwrap();
+    appended.unwrap().unwrap();
     voted.unwrap();
     assert_eq!(fake.calls.lock().as_slice(), ["vote", "append"]);
 }
@@ -304,6 +304,42 @@ async fn a_replica_that_is_stuck_below_the_floor_is_given_up_and_one_above_it_is
     fake.gate.add_permits(10);
     let mut above = above.stream_append(futures_util::stream::iter([append(6, 100)]), option()).await.unwrap();
     assert_eq!(above.next().await.unwrap().unwrap().unwrap().map(|log_id| log_id.index), Some(6));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_without_an_answer_ends_at_its_timeout() {
+    let nodes = connected_nodes(2).await;
+    FakeReplica::register(&nodes[1]).gate.forget_permits(Semaphore::MAX_PERMITS);
+    let mut factory = nodes[0].transport.network(GROUP, Arc::default(), watch::channel(0).1);
+    let mut network = factory.new_heartbeat_client(REPLICA.0, &Member { node: nodes[1].id }).await;
+    let heartbeat = futures_util::stream::iter([AppendRequest { entries: Vec::new(), ..append(1, 0) }]);
+    let mut answers = network.stream_append(heartbeat, RPCOption::new(Duration::from_millis(20))).await.unwrap();
+    assert!(tokio::time::timeout(DEADLINE, answers.next()).await.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_of_the_log_is_completed_although_the_follower_is_stuck() {
+    let nodes = connected_nodes(2).await;
+    let fake = FakeReplica::register(&nodes[1]);
+    fake.gate.forget_permits(Semaphore::MAX_PERMITS);
+    let mut network = client(&nodes[0], &nodes[1], REPLICA.0).await;
+    // The commit index takes the last place in flight, while the request after it is being read.
+    let commit = AppendRequest { entries: Vec::new(), ..append(1, 0) };
+    let (watched, (read, is_read)) = (fake.clone(), tokio::sync::oneshot::channel());
+    let slow_read = futures_util::stream::once(async move {
+        until("64 have arrived without an answer", || watched.count() == 64).await;
+        read.send(()).unwrap();
+        append(64, 100)
+    });
+    let input = futures_util::stream::iter((1..64).map(|index| append(index, 100)).chain([commit])).chain(slow_read);
+    let mut answers = network.stream_append(input.boxed(), option()).await.unwrap();
+    tokio::select! {
+        answer = answers.next() => panic!("the follower is stuck: {answer:?}"),
+        read = tokio::time::timeout(DEADLINE, is_read) => read.unwrap().unwrap(),
+    }
+    fake.gate.add_permits(65);
+    let last = answers.collect::<Vec<_>>().await.pop().unwrap();
+    assert_eq!(last.unwrap().unwrap().map(|log_id| log_id.index), Some(64));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -377,11 +413,11 @@ async fn a_node_without_space_takes_no_ops_but_heartbeats_votes_and_what_elects_
     assert!(error.to_string().contains("no space"), "{error}");
     assert_eq!(fake.count(), 0);
     // This entry is already in the log, so it is accepted.
-    network.append_entries(append(1, 10), option()).await.unwrap();
+    network.append_entries(append(1, 10), option()).await.unwrap().unwrap();
     let mut elects = append(2, 0);
     elects.entries[0].payload = EntryPayload::Blank;
-    network.append_entries(elects, option()).await.unwrap();
-    network.append_entries(AppendRequest { entries: Vec::new(), ..append(1, 0) }, option()).await.unwrap();
+    network.append_entries(elects, option()).await.unwrap().unwrap();
+    network.append_entries(AppendRequest { entries: Vec::new(), ..append(1, 0) }, option()).await.unwrap().unwrap();
     network.vote(VoteRequest::new(vote(), None), option()).await.unwrap();
     assert_eq!(fake.calls.lock().as_slice(), ["append", "append", "heartbeat", "vote"]);
 }
@@ -407,7 +443,7 @@ async fn a_leader_that_has_others_in_place_of_applied_entries_is_not_followed() 
     let deposed =
         AppendRequest { vote: Vote { leader_id: LeaderId { term: 3, node_id: 1 }, committed: true }, ..with(5) };
     for follows in [append(5, 10), with(6), heartbeat(newer(6)), deposed] {
-        network.append_entries(follows, option()).await.unwrap();
+        network.append_entries(follows, option()).await.unwrap().unwrap();
     }
     assert!(failures.try_recv().is_err());
     for replaces in [with(5), with(2), heartbeat(newer(5))] {

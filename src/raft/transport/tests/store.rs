@@ -22,10 +22,34 @@ struct Log {
     vote: Option<Vote>,
     entries: Vec<Entry>,
     purged: Option<LogId>,
+    /// While the disk hangs: the appends that wait for it.
+    unwritten: Option<Vec<IOFlushed<TypeConfig>>>,
 }
 
 #[derive(Clone, Default)]
 pub struct MemoryLog(Arc<Mutex<Log>>);
+
+impl MemoryLog {
+    /// From now on, no append completes. Votes are still stored.
+    pub fn hang(&self) {
+        self.0.lock().unwritten = Some(Vec::new());
+    }
+
+    pub fn has_unwritten(&self) -> bool {
+        self.0.lock().unwritten.as_ref().is_some_and(|unwritten| !unwritten.is_empty())
+    }
+
+    pub fn recover(&self) {
+        self.0.lock().unwritten.take().into_iter().flatten().for_each(|callback| callback.io_completed(Ok(())));
+    }
+
+    /// How many sets of voters each membership in the log has.
+    pub fn voter_set_counts(&self) -> Vec<usize> {
+        let log = self.0.lock();
+        let memberships = log.entries.iter().filter_map(RaftEntry::get_membership);
+        memberships.map(|membership| membership.get_joint_config().len()).collect()
+    }
+}
 
 impl RaftLogReader<TypeConfig> for MemoryLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
@@ -63,8 +87,12 @@ impl RaftLogStorage<TypeConfig> for MemoryLog {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.0.lock().entries.extend(entries);
-        callback.io_completed(Ok(()));
+        let mut log = self.0.lock();
+        log.entries.extend(entries);
+        match &mut log.unwritten {
+            Some(unwritten) => unwritten.push(callback),
+            None => callback.io_completed(Ok(())),
+        }
         Ok(())
     }
 
@@ -90,6 +118,8 @@ pub struct Machine {
     pub text: Vec<u8>,
     snapshot: Option<SnapshotMeta>,
     pub directory: PathBuf,
+    /// Whoever holds this lock keeps entries from being applied.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Clone, Default)]
@@ -133,6 +163,8 @@ impl RaftStateMachine<TypeConfig> for MemoryMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
+            let turn = Arc::clone(&self.0.lock().turn);
+            let _turn = turn.lock().await;
             let mut machine = self.0.lock();
             machine.applied = Some(entry.log_id);
             match entry.payload {
