@@ -2,7 +2,7 @@
 //! * The log acknowledged entries before syncing them (`appendfsync` everysec or no), and then either the machine
 //!   rebooted without a clean stop or a sync failed (`log/failed_sync.rs`).
 //! * A leader has found entries missing here, as after a restore from an older copy
-//! (`replication/members/rollback.rs`).
+//!   (`replication/members/rollback.rs`).
 //!
 //! § Such a node must not return as its old replicas, because a quorum that counted on them would be no quorum. It
 //! rejoins with new replica ids, through a quorum of intact nodes. Its old data is set aside, and the other nodes send

@@ -58,8 +58,7 @@ impl Replication {
         let moves = Arc::new(Moves::new(&replicas, &routes, &peers, &meta, seed.map_or(0, |seed| seed.log_bytes_max)));
         let members = Arc::new(Members::new(&replicas, &routes, &peers, &meta, &settings, &reports, recovery));
         let proxy = Arc::new(Proxy::new(&replicas, &peers, &meta));
-        let readiness =
-            Arc::new(Readiness::new(&replicas, &routes, &peers, &meta, &settings, &reports, &members, &proxy));
+        let readiness = Arc::new(Readiness::new(&replicas, &routes, &peers, &meta, &settings, &reports, &members));
         Arc::new(Self { replicas, routes, peers, meta, settings, reports, moves, members, proxy, readiness })
     }
 }

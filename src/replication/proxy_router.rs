@@ -149,7 +149,7 @@ impl ProxyRouter {
         let leader = self.hints.leader(GroupId::META).filter(|_| self.replication.routes.is_led(GroupId::META));
         let epoch = leader.and_then(|leader| self.epochs.borrow().get(&leader.node).copied());
         let is_behind = epoch.is_some_and(|epoch| epoch < self.replication.replicas.topology().epoch());
-        self.leader_behind_since = (is_behind && self.replication.proxy.is_joined())
+        self.leader_behind_since = (is_behind && self.replication.peers.is_joined())
             .then(|| self.leader_behind_since.unwrap_or_else(Instant::now));
         match self.leader_behind_since {
             Some(since) if since.elapsed() > BEHIND_MAX => {

@@ -115,4 +115,14 @@ impl Peers {
             }
         }
     }
+
+    /// Whether a majority of the servers is linked to this proxy. A minority may not know that the others have
+    /// forgotten it.
+    pub(in crate::replication) fn is_joined(&self) -> bool {
+        2 * self.linked_server_count() > self.replicas.topology().nodes().len()
+    }
+
+    pub(in crate::replication) fn linked_server_count(&self) -> usize {
+        self.states().iter().filter(|peer| peer.connected_for.is_some()).count()
+    }
 }

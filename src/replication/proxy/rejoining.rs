@@ -41,7 +41,7 @@ impl Proxy {
         let tag = self.replicas.topology().client_tag(self.replicas.node());
         let request = ProxyRequest { node: self.replicas.node(), port: self.peers.announced().port, tag };
         loop {
-            look_until(|| !self.is_joined()).await;
+            look_until(|| !self.peers.is_joined()).await;
             let topology = self.replicas.topology();
             let members = topology.nodes().values().filter(|info| info.is_known()).take(MEMBERS_ASKED_MAX);
             let addresses: BTreeSet<Address> = members.map(NodeInfo::address).chain(listed.iter().cloned()).collect();
@@ -49,7 +49,7 @@ impl Proxy {
             let asking = select_all(addresses.iter().map(|address| Box::pin(search.keep_asking(address))));
             tokio::select! {
                 (reason, ..) = asking => return reason,
-                () = look_until(|| self.is_joined() || self.replicas.topology().nodes() != topology.nodes()) => (),
+                () = look_until(|| self.peers.is_joined() || self.replicas.topology().nodes() != topology.nodes()) => (),
             }
         }
     }
@@ -60,17 +60,8 @@ impl Proxy {
         tokio::select! {
             _ = self.meta.propose_anywhere(&op) => (),
             // The servers close their links as they apply the entry, so the answer may never come.
-            _ = wait_until(LEAVE_WAIT_MAX, || !self.is_joined()) => (),
+            _ = wait_until(LEAVE_WAIT_MAX, || !self.peers.is_joined()) => (),
         }
-    }
-
-    /// Whether a majority of the servers is linked. A minority may not know that the others have forgotten this proxy.
-    pub(in crate::replication) fn is_joined(&self) -> bool {
-        2 * self.linked_server_count() > self.replicas.topology().nodes().len()
-    }
-
-    fn linked_server_count(&self) -> usize {
-        self.peers.states().iter().filter(|peer| peer.connected_for.is_some()).count()
     }
 }
 
@@ -113,7 +104,7 @@ impl<'a> Search<'a> {
         } else {
             foreign.remove(address);
         }
-        2 * foreign.len() > self.listed.len() && self.proxy.linked_server_count() == 0
+        2 * foreign.len() > self.listed.len() && self.proxy.peers.linked_server_count() == 0
     }
 }
 

@@ -6,7 +6,6 @@ use crate::raft::Group;
 use crate::replication::members::Members;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
-use crate::replication::proxy::Proxy;
 use crate::replication::readiness::first_readiness::FirstReadiness;
 use crate::replication::readiness::not_ready::NotReady;
 use crate::replication::replicas::Replicas;
@@ -14,6 +13,7 @@ use crate::replication::reports::Reports;
 use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
 
+/// Tells whether this node is ready, from what the other parts know.
 pub(crate) struct Readiness {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
@@ -22,7 +22,6 @@ pub(crate) struct Readiness {
     pub(super) settings: Arc<ClusterSettings>,
     pub(super) reports: Arc<Reports>,
     pub(super) members: Arc<Members>,
-    pub(super) proxy: Arc<Proxy>,
     pub(super) first_readiness: FirstReadiness,
 }
 
@@ -35,7 +34,6 @@ impl Readiness {
         settings: &Arc<ClusterSettings>,
         reports: &Arc<Reports>,
         members: &Arc<Members>,
-        proxy: &Arc<Proxy>,
     ) -> Self {
         Self {
             first_readiness: FirstReadiness::new(&replicas.topology()),
@@ -46,7 +44,6 @@ impl Readiness {
             settings: settings.clone(),
             reports: reports.clone(),
             members: members.clone(),
-            proxy: proxy.clone(),
         }
     }
 

@@ -60,7 +60,7 @@ impl Readiness {
 
     /// A proxy has no replica that would tell it when a leader has lost its quorum, so it goes by its own links.
     pub(super) fn check_proxy_links(&self) -> Result<(), NotReady> {
-        if self.replicas.is_proxy() && !self.proxy.is_joined() {
+        if self.replicas.is_proxy() && !self.peers.is_joined() {
             return Err(NotReady::ProxyCutOff);
         }
         Ok(())
