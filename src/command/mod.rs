@@ -22,6 +22,7 @@
 //! | `request.rs` | planning or reading a routed request |
 //! | `forecast.rs` | upper bounds of the memory that ops need |
 //! | `op.rs` | decoding and applying an op |
+//! | `op_run.rs` | applying consecutive ops on one collection together |
 //! | `growth.rs` | estimates of what a request or an op adds to `used_memory`, by its own size |
 //! | `listing.rs` | how large a write's reply may be |
 
@@ -37,6 +38,7 @@ mod listing;
 mod modules;
 mod names;
 pub mod op;
+mod op_run;
 mod outline;
 mod parse;
 mod request;
@@ -63,6 +65,7 @@ pub use introspection::{command_reply, help_reply};
 pub(crate) use listing::listed_bytes;
 pub(crate) use modules::{MODULE_VERSION, MODULES, modules_reply};
 pub(crate) use names::CommandNames;
+pub use op_run::OpRuns;
 pub use outline::Outline;
 pub(crate) use parse::{Argv, Keyword};
 pub use parse::{

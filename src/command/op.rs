@@ -14,7 +14,7 @@ use crate::cluster::LATEST_LEVEL;
 use crate::command::allocation_tests::Watch;
 use crate::command::families::{self, Extent};
 use crate::command::forecast::is_amplifying;
-use crate::command::outline::Outline;
+use crate::command::outline::{Outline, split_word};
 use crate::command::parse::Argv;
 pub use crate::command::spec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
@@ -89,12 +89,16 @@ pub fn decode(batch: &mut Bytes) -> Result<Option<Op>, DecodeError> {
 }
 
 /// The keys of the first ops of `batch`, so that their memory can be prefetched. Most bodies begin with their key. For
-/// any other body this finds a wrong key or none, which does no harm.
+/// any other body this finds a wrong key or none, which does no harm. Consecutive ops on one key yield it once.
 pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> {
     let mut keys = SmallVec::new();
     for Outline { header, body } in Outline::all(batch).take(WARMED_AT_ONCE) {
-        let key = body.split_first_chunk().and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
-        keys.extend(key.filter(|key| key.len() <= WARMED_KEY_BYTES_MAX).map(|key| (header.key_slot, key)));
+        if let Some((key, _)) = split_word(body)
+            && key.len() <= WARMED_KEY_BYTES_MAX
+            && keys.last() != Some(&(header.key_slot, key))
+        {
+            keys.push((header.key_slot, key));
+        }
     }
     keys
 }
@@ -339,6 +343,8 @@ mod tests {
         assert_eq!(first_keys(&batch)[..], keys);
         assert_eq!(first_keys(&batch.repeat(WARMED_AT_ONCE)).len(), 3, "what follows damage is not read");
         assert_eq!(first_keys(&batch[..batch.len() - 8].repeat(4)).len(), 10, "of sixteen ops");
+        let first_op = &batch[..HEADER_BYTES + Outline::all(&batch).next().unwrap().body.len()];
+        assert_eq!(first_keys(&first_op.repeat(3))[..], keys[..1]);
     }
 
     #[test]

@@ -86,8 +86,7 @@ impl<'a> Outline<'a> {
     pub fn words(self) -> impl Iterator<Item = &'a [u8]> {
         let mut rest = self.split().1;
         std::iter::from_fn(move || {
-            let (length, behind) = rest.split_first_chunk()?;
-            let (word, next) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            let (word, next) = split_word(rest)?;
             rest = next;
             Some(word)
         })
@@ -111,4 +110,11 @@ impl<'a> Outline<'a> {
             .and_then(|(count, rest)| rest.split_at_checked(2 * usize::from(u16::from_le_bytes(*count))))
             .unwrap_or_default()
     }
+}
+
+/// The first word of a logged op's body, and the rest.
+#[inline]
+pub(super) fn split_word(body: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = body.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
 }

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use crate::cluster::LATEST_LEVEL;
 use crate::command::errors::WireError;
 use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
-use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run};
+use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run, RunApplier};
 use crate::protocol::Args;
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
@@ -95,6 +95,12 @@ pub(super) fn row_of(code: OpCode) -> Option<&'static Row> {
 #[inline]
 pub(super) fn growth(code: OpCode) -> Option<Growth> {
     *TABLE.growth.get(usize::from(code.0))?
+}
+
+/// What applies a run of ops with this code; `None` if they are applied one by one.
+#[inline]
+pub(super) fn run_applier(code: OpCode) -> Option<RunApplier> {
+    row_of(code)?.run_applier
 }
 
 /// See `Outline::may_feed`.

@@ -18,6 +18,12 @@ pub const PARTS_MAX: usize = 16;
 /// § Release 0.2 refuses a collection with more trees than this.
 const LEVEL_2_PARTS_MAX: usize = 8;
 
+/// The types' functions that insert several elements need no temporary allocation for this many.
+pub(crate) const INSERTED_AT_ONCE: usize = 16;
+
+/// One value for each of the elements that are inserted together.
+pub(crate) type PerElement<T> = SmallVec<[T; INSERTED_AT_ONCE]>;
+
 /// Cloning takes O(1).
 #[derive(Debug, Clone)]
 pub struct Collection {

@@ -42,6 +42,7 @@ mod transfer;
 mod tree;
 pub mod types;
 
+pub(crate) use collection::INSERTED_AT_ONCE;
 pub use collection::{Collection, CollectionType, MemberHasher};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};

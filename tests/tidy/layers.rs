@@ -109,6 +109,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             // Test builds check the bound of each op that is applied.
             "allocation_tests",
             "op",
+            "op_run",
             "growth",
             "listing",
         ],

@@ -24,6 +24,7 @@
 //! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
 //! | `trim_write(code, function)` | the same, for XADD, whose work depends on how it trims |
 //! | `by_request(n, m)`, `by_strings()`, `by_element()`, `by_keys(function)` | bounds a write's memory; see `peak.rs` |
+//! | `runs(n, function)` | beside `write`: applies consecutive ops with one key and `n` more words; see `op_run.rs` |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
@@ -38,7 +39,7 @@ use crate::command::spec::flags::{Category, Flag, Tip};
 use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 use crate::command::spec::peak::Growth;
 use crate::command::spec::read_view::ViewFn;
-use crate::command::spec::row::{CheckFn, Row, Run, WriteFn};
+use crate::command::spec::row::{CheckFn, Row, Run, RunApplier, WriteFn};
 use crate::protocol::Args;
 
 /// A family of commands: its `docs.txt`, and the [`commands!`] blocks of its files.
@@ -62,6 +63,7 @@ pub struct Declaration {
     view: Option<ViewFn>,
     joint: Option<(OpCode, WriteFn)>,
     growth: Option<Growth>,
+    run_applier: Option<RunApplier>,
     run: Run,
 }
 
@@ -152,6 +154,9 @@ macro_rules! clause {
     ($line:ident $name:literal by_keys($function:path)) => {
         $line.growth(spec::Growth::Keys(|args, sizing| $function(args.behind_subcommand($name), sizing)))
     };
+    ($line:ident $name:literal runs($words:literal, $function:path)) => {
+        $line.run_applier(spec::RunApplier { words_per_op: $words, apply: $function })
+    };
     ($line:ident $name:literal reach($check:path)) => {
         $line.check_reach($check)
     };
@@ -190,6 +195,7 @@ impl Declaration {
             view: None,
             joint: None,
             growth: None,
+            run_applier: None,
             run: Run::Container,
         }
     }
@@ -225,6 +231,10 @@ impl Declaration {
 
     pub(crate) fn growth(self, growth: Growth) -> Self {
         Self { growth: Some(growth), ..self }
+    }
+
+    pub(crate) fn run_applier(self, applier: RunApplier) -> Self {
+        Self { run_applier: Some(applier), ..self }
     }
 
     pub fn view(self, function: ViewFn) -> Self {
@@ -289,6 +299,7 @@ impl Declaration {
             joint: self.joint,
             check_reach: self.check_reach,
             growth: self.growth,
+            run_applier: self.run_applier,
         }
     }
 

@@ -41,6 +41,7 @@ pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
 pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of};
+pub(crate) use row::RunApplier;
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use sample::{Sample, reply_element};
 pub use scan::Scan;

@@ -43,6 +43,7 @@ pub struct Row {
     pub check_reach: Option<CheckFn>,
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
+    pub(crate) run_applier: Option<RunApplier>,
 }
 
 /// How a command is carried out.
@@ -89,6 +90,16 @@ pub enum Applier {
     Group,
 }
 
+/// What applies a run of ops that each add one element to the same key; see `op_run.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RunApplier {
+    /// The words that each op has behind its key.
+    pub words_per_op: usize,
+    pub apply: RunFn,
+}
+
+/// Takes the key and the other words of all ops, and sets each op's integer reply. An error is every op's reply.
+pub(crate) type RunFn = fn(&[u8], &[&[u8]], &mut DbMut<'_, '_>, &mut [i64]) -> Result<(), WireError>;
 pub type ReadFn = fn(&Args<'_>, &Bucket, Time, &mut Reply) -> ReadOutcome;
 pub type PlanFn = fn(&Args<'_>, Timestamp, &mut OpWriter<'_>) -> Result<(), WireError>;
 pub type ApplyFn = fn(&mut OpReader<'_>, &mut Apply<'_>, &mut Reply) -> Result<(), DamagedBody>;

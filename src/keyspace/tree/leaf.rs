@@ -9,7 +9,7 @@
 //! allocation is both the record's body and the leaf, and a write changes it in place (`storage/record.rs`). A head
 //! means nothing to the tree, which may drop it at any write.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 
 use crate::keyspace::memory::{ARC_BYTES, allocated};
@@ -98,17 +98,37 @@ impl Leaf {
         self.packed().len() + FIELD_BYTES + element.len() <= LEAF_BYTES_MAX
     }
 
+    /// How many of `elements`, from the first on, are short enough for a leaf and fit into this one.
+    pub fn fitting_count<'a>(&self, elements: impl Iterator<Item = &'a [u8]>) -> usize {
+        let mut bytes = self.packed().len();
+        let fits = |element: &&[u8]| {
+            bytes += FIELD_BYTES + element.len();
+            element.len() <= PACKED_ELEMENT_BYTES_MAX && bytes <= LEAF_BYTES_MAX
+        };
+        elements.take_while(fits).count()
+    }
+
     pub fn insert(&mut self, index: usize, element: &[u8]) {
+        self.insert_all(index, &[element]);
+    }
+
+    /// Moves the old elements once, and grows the block at most once.
+    #[inline(always)]
+    pub fn insert_all(&mut self, index: usize, elements: &[impl Deref<Target = [u8]>]) {
         let old = self.elements();
-        let (count, at, used) = (old.len(), old.start_of(index), old.bytes());
-        let (end_field, end) = (FIELD_BYTES * (1 + index), old.offset_of(index) + element.len());
-        let body = self.body_for(used + FIELD_BYTES + element.len());
-        body.copy_within(at..used, at + FIELD_BYTES + element.len());
-        body.copy_within(end_field..at, end_field + FIELD_BYTES);
-        body[at + FIELD_BYTES..][..element.len()].copy_from_slice(element);
-        set_field(body, 0, count + 1);
-        set_field(body, 1 + index, end);
-        shift_ends(body, index + 1..count + 1, element.len() as u16);
+        let (count, at, used, mut end) = (old.len(), old.start_of(index), old.bytes(), old.offset_of(index));
+        let (fields, bytes) = (FIELD_BYTES * elements.len(), elements.iter().map(|new| new.len()).sum::<usize>());
+        let (end_field, first) = (FIELD_BYTES * (1 + index), FIELD_BYTES * (1 + count) + fields);
+        let body = self.body_for(used + fields + bytes);
+        body.copy_within(at..used, at + fields + bytes);
+        body.copy_within(end_field..at, end_field + fields);
+        for (number, element) in (1 + index..).zip(elements) {
+            body[first + end..][..element.len()].copy_from_slice(element);
+            end += element.len();
+            set_field(body, number, end);
+        }
+        set_field(body, 0, count + elements.len());
+        shift_ends(body, index + elements.len()..count + elements.len(), bytes as u16);
     }
 
     pub fn remove(&mut self, range: Range<usize>) {

@@ -29,7 +29,17 @@ fn check_structure(tree: &Tree) {
 fn edit(tree: &mut Tree, model: &mut Vec<Vec<u8>>, dice: &mut Dice) {
     let (rank, new) = (dice.below(model.len() + 1), element(dice));
     match dice.below(200) {
-        0..120 => {
+        0..8 => {
+            let rank = [0, rank, model.len()][dice.below(3)];
+            let shorten = |mut element: Vec<u8>| {
+                element.truncate(new.len());
+                element
+            };
+            let several: Vec<_> = (0..dice.below(12)).map(|_| shorten(element(dice))).collect();
+            tree.insert_all(rank, &several);
+            model.splice(rank..rank, several);
+        }
+        8..120 => {
             let rank = [0, rank, rank, model.len()][dice.below(4)];
             tree.insert(rank, &new);
             model.insert(rank, new);
@@ -94,6 +104,17 @@ fn one_change_of_a_large_tree_is_found_as_one_short_run() {
     let runs = newer.changes_since(&older);
     assert!(matches!(&runs[..], [run] if run.older.contains(&50_000) && run.older.len() < 1000), "{runs:?}");
     assert_eq!(older.changes_since(&older.clone()), []);
+}
+
+#[test]
+fn several_insertions_at_either_end_leave_the_leaves_full() {
+    let ends: [fn(&Tree) -> usize; 2] = [|_| 0, Tree::len];
+    for rank_in in ends {
+        let mut tree = Tree::EMPTY;
+        (0..500).for_each(|_| tree.insert_all(rank_in(&tree), &[&[7u8; 64][..]; 16]));
+        check_structure(&tree);
+        assert!(tree.memory_bytes() < 69 * tree.len(), "{}", tree.memory_bytes());
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Changing a tree. Hot path. A node that a clone shares is copied before it is changed.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 
 use crate::keyspace::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
@@ -38,6 +38,33 @@ impl Tree {
         });
         if !is_done {
             self.insert_and_split(self.rank_of(path), element);
+        }
+    }
+
+    /// Inserts `elements` at `rank`, in their order. Each leaf takes all that fit in one step. Panics if `rank` is
+    /// above the length.
+    pub(crate) fn insert_all(&mut self, mut rank: usize, mut elements: &[impl Deref<Target = [u8]>]) {
+        assert!(rank <= self.len, "rank {rank} of {}", self.len);
+        while !elements.is_empty() {
+            // At the front the last elements go in first, so that the old first leaf is filled before a new one begins.
+            let all = elements.iter().map(|element| &**element);
+            let count = match &self.leaf_at(rank).0.node {
+                Node::Leaf(leaf) if rank == 0 => leaf.fitting_count(all.rev()).max(1),
+                Node::Leaf(leaf) => leaf.fitting_count(all).max(1),
+                Node::Empty | Node::Single(_) | Node::Inner(_) => 1,
+            };
+            let (path, part) = (self.path_to(rank), if rank == 0 { elements.len() - count } else { 0 });
+            match &elements[part..part + count] {
+                [only] => self.insert_at(&path, only),
+                several => {
+                    self.edit(path.turns(), &mut |lowest| {
+                        let Node::Leaf(leaf) = lowest else { unreachable!("only a leaf takes several elements") };
+                        leaf.insert_all(path.index, several);
+                        true
+                    });
+                }
+            }
+            (rank, elements) = if rank == 0 { (0, &elements[..part]) } else { (rank + count, &elements[count..]) };
         }
     }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
-use crate::keyspace::collection::{Collection, CollectionType};
+use crate::keyspace::collection::{Collection, CollectionType, INSERTED_AT_ONCE, PerElement};
 use crate::keyspace::shape::{Encoding, ValueType};
 use crate::keyspace::types::members::{self, Place};
 
@@ -30,6 +30,7 @@ const TIME_BYTES: usize = 6;
 const HAS_TIME: u8 = 0x80;
 /// Removing a field from a table takes about as long as copying this many fields into a new one.
 const COPIES_PER_REMOVAL: usize = 8;
+const FINGERPRINT_BITS: u32 = 10;
 
 #[derive(Debug, Clone)]
 pub struct Hash(Collection);
@@ -120,6 +121,26 @@ impl Hash {
         old_expiry.is_none()
     }
 
+    /// Like [`Self::insert`] for each name and value in turn, without an expiry. A small hash takes new fields in one
+    /// step.
+    pub(crate) fn insert_all(&mut self, pairs: &[[&[u8]; 2]]) -> PerElement<bool> {
+        let fields = pairs.iter().map(|[name, value]| Field::new(name, value));
+        let stays_small = !self.is_large()
+            && self.len() + pairs.len() <= SMALL_LEN_MAX
+            && pairs.as_flattened().iter().all(|word| word.len() <= SMALL_BYTES_MAX);
+        if !stays_small || !self.are_all_new(pairs) {
+            return fields.map(|field| self.insert(field)).collect();
+        }
+        let mut bytes = SmallVec::<[u8; INSERTED_AT_ONCE * (1 + 2 * SMALL_BYTES_MAX)]>::new();
+        fields.for_each(|field| field.write_small(&mut bytes));
+        let mut rest = &bytes[..];
+        let elements: PerElement<&[u8]> =
+            pairs.iter().filter_map(|[name, value]| rest.split_off(..1 + name.len() + value.len())).collect();
+        let len = self.len();
+        self.0.part_mut(FIELDS).insert_all(len, &elements);
+        PerElement::from_elem(true, pairs.len())
+    }
+
     /// Changes the expiry of the field, if it exists.
     pub fn set_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
         if let Some(field) = self.get(name).filter(|field| field.expire_at != expire_at) {
@@ -154,16 +175,26 @@ impl Hash {
         Some((rank, Field::of_small(element)))
     }
 
+    /// Whether the names differ from each other and from all names of this small hash. It walks the hash only once.
+    fn are_all_new(&self, pairs: &[[&[u8]; 2]]) -> bool {
+        let is_among = |name: &[u8], pairs: &[[&[u8]; 2]]| pairs.iter().any(|[other, _]| members::is_same(name, other));
+        let mut is_possible = [false; 1 << FINGERPRINT_BITS];
+        for (index, [name, _]) in pairs.iter().enumerate() {
+            if std::mem::replace(&mut is_possible[fingerprint(name)], true) && is_among(name, &pairs[..index]) {
+                return false;
+            }
+        }
+        let is_repeated = |element: &[u8]| {
+            let name = Field::of_small(element).name;
+            is_possible[fingerprint(name)] && is_among(name, pairs)
+        };
+        self.0.part(FIELDS).walk_to(is_repeated).is_none()
+    }
+
     /// Writes the field into part 0, and returns the expiry of the field that it replaces.
     fn put_small(&mut self, field: Field<'_>) -> Option<Option<Timestamp>> {
         let mut element = SmallVec::<[u8; 256]>::new();
-        element.push(field.name.len() as u8);
-        if let Some(at) = field.expire_at {
-            element[0] |= HAS_TIME;
-            element.extend_from_slice(&time_bytes(at));
-        }
-        element.extend_from_slice(field.name);
-        element.extend_from_slice(field.value);
+        field.write_small(&mut element);
         let old = self.find_small(field.name).map(|(rank, old)| (rank, old.expire_at));
         match old {
             Some((rank, _)) => self.0.part_mut(FIELDS).replace(rank, &element),
@@ -219,6 +250,17 @@ impl<'a> Field<'a> {
 
     pub(crate) fn is_due(&self, stamp: Timestamp) -> bool {
         self.expire_at.is_some_and(|at| at <= stamp)
+    }
+
+    /// Appends the field's element in a small hash.
+    #[inline]
+    fn write_small<const N: usize>(&self, out: &mut SmallVec<[u8; N]>) {
+        out.push(self.name.len() as u8 | if self.expire_at.is_some() { HAS_TIME } else { 0 });
+        if let Some(at) = self.expire_at {
+            out.extend_from_slice(&time_bytes(at));
+        }
+        out.extend_from_slice(self.name);
+        out.extend_from_slice(self.value);
     }
 
     fn of_element(element: &'a [u8], is_large: bool) -> Self {
@@ -285,6 +327,16 @@ pub(in crate::keyspace) fn remove_earliest(hash: &mut Collection, count: usize) 
     }
     *hash.part_mut(FIELDS) = fields;
     hash.part_mut(EXPIRIES).remove(0..count);
+}
+
+/// A quick hash of a name's first and last eight bytes. A collision costs only a comparison of names.
+#[inline]
+fn fingerprint(name: &[u8]) -> usize {
+    let number = match (name.first_chunk(), name.last_chunk()) {
+        (Some(first), Some(last)) => u64::from_le_bytes(*first).wrapping_add(u64::from_be_bytes(*last)),
+        (_, _) => name.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)),
+    };
+    (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - FINGERPRINT_BITS)) as usize
 }
 
 fn time_bytes(at: Timestamp) -> [u8; TIME_BYTES] {

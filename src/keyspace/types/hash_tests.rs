@@ -53,6 +53,25 @@ fn random_changes_agree_with_a_model() {
 }
 
 #[test]
+fn several_fields_make_a_hash_large_at_the_same_limits_as_single_ones() {
+    let long = [b'x'; SMALL_BYTES_MAX + 1];
+    for (old_count, last, is_large) in [
+        (SMALL_LEN_MAX - 2, [&long[1..], &long[1..]], false),
+        (SMALL_LEN_MAX - 1, [&b"b"[..], b""], true),
+        (SMALL_LEN_MAX - 1, [&b"a"[..], b"again"], false),
+        (0, [&long[..], b""], true),
+        (0, [&b"b"[..], &long], true),
+    ] {
+        let mut single = empty();
+        (0..old_count).for_each(|number| _ = single.insert(Field::new(&number.to_be_bytes(), b"")));
+        let (mut together, pairs) = (single.clone(), [[&b"a"[..], b"1"], last]);
+        let are_new = pairs.map(|[name, value]| single.insert(Field::new(name, value)));
+        assert_eq!(together.insert_all(&pairs)[..], are_new);
+        assert!(together.iter().eq(single.iter()) && together.is_large() == is_large, "{old_count} {last:?}");
+    }
+}
+
+#[test]
 fn many_fields_expire_at_once() {
     let (mut hash, mut model) = (empty(), Model::new());
     for number in 0..2000i64 {

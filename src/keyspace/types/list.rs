@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::io::Write;
 use std::ops::{Deref, Range};
 
-use crate::keyspace::collection::{Collection, CollectionType};
+use crate::keyspace::collection::{Collection, CollectionType, PerElement};
 use crate::keyspace::shape::{Encoding, ValueType};
 use crate::keyspace::tree::Tree;
 
@@ -92,6 +92,16 @@ impl List {
 
     pub fn push(&mut self, end: End, element: &[u8]) {
         self.insert(if end == End::Left { 0 } else { self.len() }, element);
+    }
+
+    /// Like [`Self::push`] for each of `elements` in turn.
+    pub(crate) fn push_all(&mut self, end: End, elements: &[&[u8]]) {
+        let stored = elements.iter().map(|element| Stored::of(element));
+        let (rank, stored): (_, PerElement<_>) = match end {
+            End::Left => (0, stored.rev().collect()),
+            End::Right => (self.len(), stored.collect()),
+        };
+        self.0.part_mut(0).insert_all(rank, &stored);
     }
 
     /// Panics if `rank` is above the length.
@@ -346,6 +356,13 @@ mod tests {
                 3 if rank < model.len() => {
                     list.replace(rank, &element);
                     model[rank] = element;
+                }
+                10 => {
+                    let several = [&element[..], b"other", b"-12"];
+                    list.push_all(end, &several);
+                    for element in several {
+                        model.insert(if end == End::Left { 0 } else { model.len() }, element.to_vec());
+                    }
                 }
                 4..10 => {
                     list.insert(rank, &element);

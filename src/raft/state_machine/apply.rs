@@ -5,6 +5,8 @@
 
 mod installed;
 mod marked;
+#[cfg(test)]
+mod run_tests;
 
 use std::io;
 
@@ -13,7 +15,7 @@ use openraft::EntryPayload;
 
 use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, EntryFacts, Op};
-use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
+use crate::command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError};
 use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
@@ -193,6 +195,7 @@ struct EntryRun<'a> {
     /// Number of ops of the entry applied so far.
     next_op: u32,
     warm_at: u32,
+    runs: OpRuns,
     /// What the last command waits for, if it blocks and has found nothing.
     wait: Option<Box<Wait>>,
 }
@@ -209,6 +212,7 @@ impl<'a> EntryRun<'a> {
             ops,
             next_op: 0,
             warm_at: 0,
+            runs: OpRuns::default(),
             wait: None,
         }
     }
@@ -227,6 +231,7 @@ impl<'a> EntryRun<'a> {
         let mut jobs = Vec::new();
         let bytes_max = REPEATED_BYTES_MAX
             + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
+        self.runs.allow_until(self.next_op + items.iter().take_while(|item| matches!(item, Item::Op)).count() as u32);
         for item in items {
             if reply.len() > bytes_max {
                 reply = Reply::discard();
@@ -286,6 +291,7 @@ impl<'a> EntryRun<'a> {
     /// Applies the ops ahead of op number `end`, and builds no replies.
     fn apply_until(&mut self, end: u32) -> Result<(), DecodeError> {
         let mut discard = Reply::discard();
+        self.runs.allow_until(end);
         while self.next_op < end {
             self.apply_next(&mut discard)?;
         }
@@ -297,6 +303,7 @@ impl<'a> EntryRun<'a> {
     fn warm(&mut self) {
         if let Some(marks) = self.state.marks.as_ref().filter(|marks| marks.is_tracing()) {
             self.warm_at = self.next_op + 1;
+            self.runs.allow_until(0);
             return marks.note_op(Outline::all(&self.ops).next().map(Outline::shown).unwrap_or_default());
         }
         self.warm_at = self.next_op + WARMED_AT_ONCE as u32;
@@ -328,7 +335,7 @@ impl<'a> EntryRun<'a> {
             self.facts.stamp = self.state.stamp();
         } else if self.state.is_following() {
             self.apply_followed(&op, position);
-        } else {
+        } else if !self.runs.apply(&op, &self.ops, position, self.facts, &self.state.keyspace, reply) {
             let _ = self.apply_to_bucket(&op, position, reply);
         }
         if self.state.keyspace.has_changes() {

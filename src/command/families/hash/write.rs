@@ -10,7 +10,7 @@ use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::Reply;
 
 commands! { [Hash]
-    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2);
+    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2) runs(2, hset_run);
     "hmset"       -4 [Write DenyOom Fast] key(1, Edit)   write(101, hmset) by_request(1, 2);
     "hsetnx"       4 [Write DenyOom Fast] key(1, Grow)   write(102, hsetnx) by_request(1, 2);
     "hdel"        -3 [Write Fast]         key(1, Shrink) write(103, hdel) by_request(0, 1);
@@ -25,6 +25,15 @@ pub fn fields_of<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> impl Iterator
 
 fn hset(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     reply.integer(set_fields(args, db, "hset")?);
+    Ok(())
+}
+
+fn hset_run(key: &[u8], words: &[&[u8]], db: &mut DbMut<'_, '_>, replies: &mut [i64]) -> Result<(), WireError> {
+    let are_new = db.update(key, |hash: &mut Hash| Ok(hash.insert_all(words.as_chunks().0)))?;
+    for (reply, is_new) in replies.iter_mut().zip(are_new) {
+        *reply = is_new.into();
+        db.notify(Event::Hset, key);
+    }
     Ok(())
 }
 

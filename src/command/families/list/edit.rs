@@ -9,8 +9,8 @@ use crate::keyspace::types::list::{End, List};
 use crate::protocol::Reply;
 
 commands! { [List]
-    "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush) by_request(1, 1);
-    "rpush" -3 [Write DenyOom Fast] key(1, Grow) write(141, rpush) by_request(1, 1);
+    "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush) by_request(1, 1) runs(1, lpush_run);
+    "rpush" -3 [Write DenyOom Fast] key(1, Grow) write(141, rpush) by_request(1, 1) runs(1, rpush_run);
     "lpushx" -3 [Write DenyOom Fast] key(1, Grow) write(142, lpushx) by_request(1, 1);
     "rpushx" -3 [Write DenyOom Fast] key(1, Grow) write(143, rpushx) by_request(1, 1);
     "lset" 4 [Write DenyOom] key(1, Edit) write(144, lset) by_request(1, 1);
@@ -58,6 +58,32 @@ fn push(
     })?;
     db.notify_if(len > 0, push_event(end), key);
     reply.integer(len as i64);
+    Ok(())
+}
+
+fn lpush_run(key: &[u8], elements: &[&[u8]], db: &mut DbMut<'_, '_>, replies: &mut [i64]) -> Result<(), WireError> {
+    push_run(End::Left, key, elements, db, replies)
+}
+
+fn rpush_run(key: &[u8], elements: &[&[u8]], db: &mut DbMut<'_, '_>, replies: &mut [i64]) -> Result<(), WireError> {
+    push_run(End::Right, key, elements, db, replies)
+}
+
+fn push_run(
+    end: End,
+    key: &[u8],
+    elements: &[&[u8]],
+    db: &mut DbMut<'_, '_>,
+    replies: &mut [i64],
+) -> Result<(), WireError> {
+    let len = db.update(key, |list: &mut List| {
+        list.push_all(end, elements);
+        Ok(list.len())
+    })?;
+    for (reply, len) in replies.iter_mut().zip(len + 1 - elements.len()..) {
+        *reply = len as i64;
+        db.notify(push_event(end), key);
+    }
     Ok(())
 }
 

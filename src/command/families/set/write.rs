@@ -8,7 +8,7 @@ use crate::keyspace::{Dice, Event};
 use crate::protocol::Reply;
 
 commands! { [Set]
-    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2);
+    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2) runs(1, sadd_run);
     "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem) by_request(0, 1);
     "smove"  4 [Write Fast]         key(1, Take) key(2, Grow) write(172, smove) by_request(1, 2);
     "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1) by_request(0, 1);
@@ -22,6 +22,15 @@ fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     })?;
     db.notify_if(added > 0, Event::Sadd, key);
     reply.integer(added);
+    Ok(())
+}
+
+fn sadd_run(key: &[u8], members: &[&[u8]], db: &mut DbMut<'_, '_>, replies: &mut [i64]) -> Result<(), WireError> {
+    db.update(key, |set: &mut Set| {
+        replies.iter_mut().zip(members).for_each(|(added, member)| *added = set.insert(member).into());
+        Ok(())
+    })?;
+    replies.iter().for_each(|added| db.notify_if(*added > 0, Event::Sadd, key));
     Ok(())
 }
 

@@ -19,6 +19,7 @@ impl EntryRun<'_> {
         // § A write's bound does not include its reply, so a replica must not build more of it than it can keep.
         let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
         reply.reserve(count * USUAL_REPLY_BYTES);
+        self.runs.allow_until(first_op + reads.first().map_or(op_count, |read| read.ops_before));
         let (mut reads, mut ends) = (reads.iter().peekable(), Vec::with_capacity(count));
         while ends.len() < count {
             let is_answered = match reads.next_if(|read| first_op + read.ops_before == self.next_op) {
