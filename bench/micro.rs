@@ -9,20 +9,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hint::black_box;
 use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use redis_protocol::resp2;
 use redis_protocol::resp2::types::BorrowedFrame;
+use rustix::time::{ClockId, clock_gettime};
 
 use kvorum::clock::Timestamp;
 use kvorum::cluster::{
     ClusterId, Founder, FoundingPlan, GroupId, Hints, Intent, NodeId, NodeInfo, PlanSeed, Route, RouteTable,
     WantedSettings,
 };
-use kvorum::command::op::{self, Op};
-use kvorum::command::{ReadOutcome, Run, key_slot_of, table};
-use kvorum::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
+use kvorum::command::op::{self, EntryFacts, Op};
+use kvorum::command::{OpRuns, ReadOutcome, Run, key_slot_of, table};
+use kvorum::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time, WARMED_AT_ONCE};
 use kvorum::protocol::{Args, OwnedArgs, Protocol, ReadLimits, Reply, RequestReader, Requests, encode_command};
 use kvorum::slot::{KeySlot, Slot};
 
@@ -55,6 +56,13 @@ const CASES: &[Case] = &[
     Case { name: "route a key slot", prepare: route },
     Case { name: "plan SET, 64-byte value", prepare: plan_set },
     Case { name: "apply SET, 64 bytes, 1M keys", prepare: apply_set },
+    Case { name: "apply LPUSH, 16 to a list", prepare: || fill_collections(&lpush, PIPELINE) },
+    Case { name: "apply LPUSH, 1 to a list", prepare: || fill_collections(&lpush, 1) },
+    Case { name: "apply HSET, 16 to a small hash", prepare: || fill_collections(&hset, PIPELINE) },
+    Case { name: "apply HSET, 1 to a small hash", prepare: || fill_collections(&hset, 1) },
+    Case { name: "apply HSET, hash of 100k fields", prepare: || rewrite_collection(&hset) },
+    Case { name: "apply SADD, 16 to a small set", prepare: || fill_collections(&sadd, PIPELINE) },
+    Case { name: "apply SADD, set of 100k members", prepare: || rewrite_collection(&sadd) },
     Case { name: "read GET, 64 bytes, 1M keys", prepare: read_get },
     Case { name: "encode +OK", prepare: || encode(|reply| reply.ok()) },
     Case { name: "encode simple", prepare: || encode(|reply| reply.simple("QUEUED")) },
@@ -141,12 +149,14 @@ fn measure(case: &Case, round_min: Duration) -> (f64, f64) {
     (per_operation(rounds[ROUND_COUNT / 2]), per_operation(rounds[0]))
 }
 
+/// The processor time of the calls, which leaves out the time that other processes take.
 fn timed(run: &mut dyn FnMut(), calls: u32) -> Duration {
-    let start = Instant::now();
+    let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("processor time is not negative");
+    let start = now();
     for _ in 0..calls {
         run();
     }
-    start.elapsed()
+    now().saturating_sub(start)
 }
 
 fn set_request() -> Vec<u8> {
@@ -266,7 +276,7 @@ fn plan_set() -> Work {
 fn append_op(batch: &mut BytesMut, args: &Args<'_>) {
     let row = table::resolve(args).expect("the command exists");
     let key_slot = key_slot_of(row, args).expect("one key").expect("a key");
-    let Run::Write { code, plan, apply: _ } = row.run else { panic!("{} is not a write", row.name) };
+    let Some((code, plan)) = row.run.plan() else { panic!("{} is not a write", row.name) };
     op::encode(batch, code, key_slot, |body| plan(args, NOW, body)).expect("the request is valid");
 }
 
@@ -321,6 +331,79 @@ fn apply_set() -> Work {
         for (number, op) in ops.iter().enumerate() {
             apply(&keyspace, Position { index, op: number as u32 }, op, &mut reply);
             reply.truncate(0);
+        }
+    })
+}
+
+const PIPELINE: u64 = 16;
+const COLLECTIONS_LEVEL: u16 = 2;
+/// Elements of 64 bytes then take two or three leaves.
+const FILLED_LEN: u64 = 128;
+
+/// Makes the request that adds the element with this name to the key, as redis-benchmark does.
+type AddRequest = dyn Fn(&[u8], &[u8]) -> Vec<u8>;
+
+fn lpush(key: &[u8], _: &[u8]) -> Vec<u8> {
+    request(&[b"LPUSH", key, &[b'x'; 64]])
+}
+
+fn hset(key: &[u8], name: &[u8]) -> Vec<u8> {
+    request(&[b"HSET", key, name, &[b'x'; 64]])
+}
+
+fn sadd(key: &[u8], name: &[u8]) -> Vec<u8> {
+    request(&[b"SADD", key, name])
+}
+
+/// Deletes many collections, and fills them in turns of `turn_len` elements.
+fn fill_collections(add: &AddRequest, turn_len: u64) -> Work {
+    let keys: Vec<String> = (0..scale().touched / 64).map(key).collect();
+    let mut requests: Vec<_> = keys.iter().map(|key| request(&[b"DEL", key.as_bytes()])).collect();
+    for first in (0..FILLED_LEN).step_by(turn_len as usize) {
+        for key in &keys {
+            requests.extend((first..first + turn_len).map(|number| add(key.as_bytes(), element(number).as_bytes())));
+        }
+    }
+    apply_pipelines(&requests)
+}
+
+/// Writes every element of one large collection again, in a scattered order.
+fn rewrite_collection(add: &AddRequest) -> Work {
+    apply_pipelines(&(0..scale().keys / 10).map(|number| add(b"key", element(number).as_bytes())).collect::<Vec<_>>())
+}
+
+fn element(number: u64) -> String {
+    format!("element:{:012}", number * 611_953 % 100_000)
+}
+
+/// Applies the requests as one entry, the way that a leader does: with prefetching, runs and replies.
+fn apply_pipelines(requests: &[Vec<u8>]) -> Work {
+    let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+    Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+    let mut batch = BytesMut::new();
+    for request in requests {
+        append_op(&mut batch, &words(request).args());
+    }
+    let (batch, count) = (batch.freeze(), requests.len() as u32);
+    let (mut reply, mut index) = (Reply::new(Protocol::Resp2), 0);
+    Work::new(requests.len(), move || {
+        index += 1;
+        let (mut ops, mut runs) = (batch.clone(), OpRuns::default());
+        let entry = EntryFacts { stamp: NOW, seq: index, level: COLLECTIONS_LEVEL };
+        runs.allow_until(count);
+        for number in 0..count {
+            if (number as usize).is_multiple_of(WARMED_AT_ONCE) {
+                let keys = op::first_keys(&ops);
+                if keys.len() > 1 {
+                    keyspace.warm(&keys);
+                }
+                reply.truncate(0);
+            }
+            let op = op::decode(&mut ops).ok().flatten().expect("it was just encoded");
+            let position = Position { index, op: number };
+            if !runs.apply(&op, &ops, position, entry, &keyspace, &mut reply) {
+                apply(&keyspace, position, &op, &mut reply);
+            }
         }
     })
 }
