@@ -1,7 +1,11 @@
 //! The transport over real loopback sockets: nodes with fake replicas, raw sockets that misbehave, real Raft groups.
 
+mod appends;
 mod dialling;
+mod fakes;
 mod groups;
+mod handshakes;
 mod links;
 mod nodes;
+mod snapshots;
 mod store;
