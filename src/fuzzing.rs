@@ -1,4 +1,4 @@
-//! !The fuzz targets that `tests/fuzz` calls, one function each. Outside input must be parsed or refused, without a
+//! The fuzz targets that `tests/fuzz` calls, one function each. Outside input must be parsed or refused, without a
 //! panic or unbounded memory.
 
 use std::cell::Cell;
@@ -64,6 +64,18 @@ pub fn bloom(input: &[u8]) {
 /// Bytes are refused, or read as the same commands of a followed Redis wherever they are cut or resumed.
 pub fn redis_stream(input: &[u8]) {
     crate::transfer::check_any_stream(input);
+}
+
+/// Bytes are refused, or give users that survive being stored and saved: as rules with one word to a line, and as an
+/// ACL file.
+pub fn acl(input: &[u8]) {
+    crate::acl::check_rules(input);
+    crate::acl::check_file(input);
+}
+
+/// Bytes are refused, or read as HTTP requests whose responses are safe for a browser.
+pub fn http(input: &[u8]) {
+    crate::web::check_requests(input);
 }
 
 thread_local! {

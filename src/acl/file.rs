@@ -78,6 +78,11 @@ impl UserFile {
         if text.len() as u64 > FILE_BYTES_MAX {
             return Err(FileError::TooLarge);
         }
+        Self::parse(&text, path, channels)
+    }
+
+    /// Parses the text of an ACL file. `path` is only used in errors.
+    pub(super) fn parse(text: &[u8], path: &Path, channels: PubsubDefault) -> Result<Self, FileError> {
         let mut file = Self { is_complete: true, ..Self::default() };
         for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let place = || format!("{}:{}", path.display(), index + 1);

@@ -9,12 +9,15 @@
 //! | `permissions.rs` | the check of a request |
 //! | `file.rs` | ACL files and the `user` lines of a redis.conf |
 //! | `start.rs` | what a start with a changed file or `requirepass` does to the users |
+//! | `fuzzing.rs` | the properties that the fuzz target checks |
 //!
 //! The meta group stores the users (`cluster/users.rs`), and `server/state/users.rs` puts them into force on a node.
 
 mod commands;
 mod error;
 mod file;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 mod permissions;
 mod selector;
 mod start;
@@ -24,6 +27,8 @@ pub use commands::category_named;
 pub(crate) use commands::{check_level, is_command};
 pub use error::{FileError, RuleError};
 pub use file::{UserFile, user_line};
+#[cfg(fuzzing)]
+pub(crate) use fuzzing::{check_file, check_rules};
 pub use permissions::Permissions;
 pub use selector::Selector;
 pub(crate) use start::GivenUsers;

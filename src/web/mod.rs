@@ -11,9 +11,12 @@
 //! | `keys`, `key_request`, `key_client` | GET, PUT and DELETE on keys, as commands of an ordinary client |
 //! | `origin` | keeping web pages away from the keys |
 //! | `error` | the API's error responses |
+//! | `fuzzing` | the properties that the fuzz target checks |
 
 mod assets;
 mod error;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 mod http;
 mod http_pages;
 mod key_client;
@@ -26,6 +29,8 @@ mod routes;
 mod status_table;
 mod verdict;
 
+#[cfg(fuzzing)]
+pub(crate) use fuzzing::check_requests;
 pub use http_pages::{Health, HttpPages, serve_http};
 pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_health};
 #[cfg(test)]
