@@ -6,7 +6,7 @@ use crate::cluster::GroupId;
 use crate::config::Storage;
 use crate::simulation::bank::ClientKind;
 use crate::simulation::faults;
-use crate::simulation::scenario::Scenario;
+use crate::simulation::scenario::{ByLength, Scenario};
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
@@ -18,14 +18,14 @@ pub const PLAIN_MEMORY_RESTARTS: Scenario =
 /// Two or all three nodes restart while slots move. A survivor has missed the last writes.
 pub const MEMORY_RESETS: Scenario = Scenario { name: "memory-resets", disturb: resets, ..MEMORY_RESTARTS };
 
-const RESTART_COUNT: usize = 3;
+const RESTART_COUNT: ByLength = ByLength { short: 1, long: 3 };
 const KEY_COUNT: usize = 12;
 const RESET_MS_MAX: u64 = 20_000;
 const WAIT_MS_MAX: u64 = 60_000;
 
 fn restarts(world: &mut World) -> Result<(), String> {
     world.network.repeat_requests();
-    for _ in 0..RESTART_COUNT {
+    for _ in 0..RESTART_COUNT.get() {
         if !world.pass_until(WAIT_MS_MAX, World::can_spare_one)? {
             return Err("a restarted node does not regain its votes".to_owned());
         }

@@ -4,23 +4,17 @@ use crate::simulation::scenario::{Scenario, is_long};
 use crate::simulation::scripts::SCRIPTS;
 use crate::simulation::total::check;
 use crate::simulation::world::trace_of_beginning;
-use crate::simulation::{
-    bank_scripts, collection_scripts, eviction_scripts, growth, memory_scripts, move_scripts, replica_reads,
-};
+use crate::simulation::{bank_scripts, collection_scripts, eviction_scripts, memory_scripts};
 
 /// Long enough for the founding and the first faults.
 const BEGINNING_MS: u64 = 4000;
 
-/// One script of each kind.
-const KINDS: [Scenario; 8] = [
-    Scenario::drawn(),
+/// The scripts that the short run replays. Between them they forward, block, evict and keep data in memory.
+const KINDS: [Scenario; 4] = [
     bank_scripts::PLAIN_MOVING_BANK,
     collection_scripts::JOINT_COLLECTIONS,
     eviction_scripts::EVICTIONS,
-    growth::GROWTH,
     memory_scripts::MEMORY_RESETS,
-    move_scripts::MOVE_CRASHES,
-    replica_reads::REPLICA_READS,
 ];
 
 /// A long run takes every script from beginning to end.
