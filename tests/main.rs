@@ -6,6 +6,7 @@ mod differential;
 mod docs;
 mod faults;
 mod host;
+mod length;
 mod public_paths;
 mod tidy;
 mod transfer;

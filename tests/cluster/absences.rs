@@ -6,9 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use super::growing::{AT_EASE, LIMIT, address, homes, operate, wait_spread};
-use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually, eventually_with_backoff};
 use super::shim::Shim;
 use crate::host::VIOLATION;
+use crate::length::is_long;
 
 #[test]
 fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it_is_back() {
@@ -50,7 +51,7 @@ fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_vot
         let living = &cluster.nodes[lost + 1..];
         let votes = |group| BTreeSet::from_iter(homes(&living[0], group, true)) == living.iter().map(address).collect();
         let status = || operate(&living[0], &["status"]).unwrap_or_else(|error| error);
-        eventually(LIMIT, status, || votes(0) && votes(1));
+        eventually_with_backoff(LIMIT, status, || votes(0) && votes(1));
     }
     let last = &cluster.nodes[5];
     operate(last, &["remove-node", &address(&cluster.nodes[1]), "--force"]).unwrap_or_else(|error| panic!("{error}"));
@@ -72,16 +73,24 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
     let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let voters = |cluster: &Cluster| BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true));
     let status = |cluster: &Cluster| operate(&cluster.nodes[2], &["status"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, || status(&cluster), || voters(&cluster).len() == 5 && status(&cluster).contains("all well"));
+    eventually_with_backoff(
+        LIMIT,
+        || status(&cluster),
+        || voters(&cluster).len() == 5 && status(&cluster).contains("all well"),
+    );
     let wished: BTreeSet<String> = cluster.nodes[1..4].iter().map(address).collect();
     let living: BTreeSet<String> = cluster.nodes[2..].iter().map(address).collect();
     cluster.nodes[1].kill();
     let ask = || cluster.nodes[2].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[0])]).text();
     eventually(LIMIT, || status(&cluster), || ask() == "OK");
     assert_eq!(cluster.nodes[0].wait(LIMIT), Some(0), "{}", status(&cluster));
-    eventually(Duration::from_secs(30), || status(&cluster), || voters(&cluster) == living);
+    eventually_with_backoff(Duration::from_secs(30), || status(&cluster), || voters(&cluster) == living);
     cluster.nodes[1].start();
-    eventually(LIMIT, || status(&cluster), || voters(&cluster) == wished && status(&cluster).contains("all well"));
+    eventually_with_backoff(
+        LIMIT,
+        || status(&cluster),
+        || voters(&cluster) == wished && status(&cluster).contains("all well"),
+    );
 }
 
 /// As when machines lose power: their connections are not reset.
@@ -89,7 +98,7 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
 fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
     let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
     for node in &cluster.nodes[2..4] {
         node.signal("STOP");
         node.wait_stopped();
@@ -107,13 +116,15 @@ fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
 fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_one_that_is_there() {
     let cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, status, || status().contains("all well"));
+    eventually_with_backoff(LIMIT, status, || status().contains("all well"));
     cluster.nodes[1].signal("STOP");
     cluster.nodes[1].wait_stopped();
     let ask = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[4])]).text();
     eventually(LIMIT, status, || ask() == "OK");
     let living = BTreeSet::from([0, 2, 3].map(|index| address(&cluster.nodes[index])));
-    eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == living);
+    eventually_with_backoff(Duration::from_secs(60), status, || {
+        BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == living
+    });
 }
 
 /// What makes that node's disk hang.
@@ -154,7 +165,11 @@ fn a_learner_whose_disk_hangs_gets_no_vote() {
     let hung = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &flags[..]].concat());
     shim.load_into(&mut cluster.nodes[hung]);
     cluster.nodes[hung].start();
-    eventually(LIMIT, || status(&cluster), || cluster.nodes[hung].is_ready() && status(&cluster).contains("all well"));
+    eventually_with_backoff(
+        LIMIT,
+        || status(&cluster),
+        || cluster.nodes[hung].is_ready() && status(&cluster).contains("all well"),
+    );
     shim.slow_syncs(LIMIT);
     let ask = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text();
     eventually(LIMIT, || status(&cluster), || ask() == "OK");
@@ -171,12 +186,14 @@ fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers()
     let mut cluster = Cluster::prepare(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let Some(shim) = start_with_disk_of(3, &mut cluster) else { return };
     let status = || operate(&cluster.nodes[1], &["status"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, status, || status().contains("all well"));
+    eventually_with_backoff(LIMIT, status, || status().contains("all well"));
     shim.slow_syncs(LIMIT);
     let ask = || cluster.nodes[1].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[0])]).text();
     eventually(LIMIT, status, || ask() == "OK");
     let well = BTreeSet::from([1, 2, 4].map(|index| address(&cluster.nodes[index])));
-    eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[1], 0, true)) == well);
+    eventually_with_backoff(Duration::from_secs(60), status, || {
+        BTreeSet::from_iter(homes(&cluster.nodes[1], 0, true)) == well
+    });
 }
 
 #[test]
@@ -197,7 +214,7 @@ fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
         eventually(LIMIT, || status(&cluster), || ask() == "OK");
     }
     let votes = |index: usize| homes(&cluster.nodes[3], 0, true).contains(&address(&cluster.nodes[index]));
-    eventually(Duration::from_secs(60), || status(&cluster), || votes(3) && votes(4));
+    eventually_with_backoff(Duration::from_secs(60), || status(&cluster), || votes(3) && votes(4));
 }
 
 #[test]
@@ -220,7 +237,11 @@ fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
     eventually(LIMIT, || status(&cluster), || ask() == "OK");
     assert_eq!(cluster.nodes[0].wait(Duration::from_secs(60)), Some(0), "{}", status(&cluster));
     let living = BTreeSet::from([1, 2, 4].map(|index| address(&cluster.nodes[index])));
-    eventually(LIMIT, || status(&cluster), || BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true)) == living);
+    eventually_with_backoff(
+        LIMIT,
+        || status(&cluster),
+        || BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true)) == living,
+    );
 }
 
 /// Calls a node that misses a peer, as a member would that it does not know, and answers its question that it was removed.
@@ -273,7 +294,7 @@ fn a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
 fn a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
     let mut cluster = Cluster::start(4, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
     let id = cluster.nodes[3].ask(&["CLUSTER", "MYID"]).text();
     cluster.nodes[3].kill();
     let is_linked = || cluster.nodes[0].ask(&["CLUSTER", "LINKS"]).text().contains(&id);
@@ -287,7 +308,7 @@ fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     cluster.nodes[2].kill();
     let dead = address(&cluster.nodes[2]);
     let refusal = |cluster: &Cluster| operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_err();
-    eventually(
+    eventually_with_backoff(
         LIMIT,
         || "it is missed".to_owned(),
         || refusal(&cluster).contains("use --force if it will not come back"),
@@ -341,7 +362,7 @@ fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_
     // The others ask for it where it was.
     cluster.nodes[3].start();
     let is_back = || operate(&cluster.nodes[3], &["status"]).is_ok_and(|text| text.contains("all well"));
-    eventually(LIMIT, || cluster.nodes[3].log(), is_back);
+    eventually_with_backoff(LIMIT, || cluster.nodes[3].log(), is_back);
     // Nobody asks for this one: it is given the address of a member.
     let listed = [4, 5].map(|index| address(&cluster.nodes[index])).join(",");
     cluster.nodes[4].replace_flag("--initial-cluster", &listed);
@@ -358,7 +379,7 @@ fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
         let dead = address(&cluster.nodes[2]);
         let ask = |words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM", "REMOVE", &dead], words].concat());
         let story = || operate(&cluster.nodes[0], &["events"]).unwrap_or_else(|error| error);
-        eventually(LIMIT, story, || story().contains("NOT SERVED"));
+        eventually_with_backoff(LIMIT, story, || story().contains("NOT SERVED"));
         let refusal = ask(&["force"]).text();
         assert!(refusal.contains(&format!("no quorum without {dead}")), "{refusal}");
         // Also by a node that has no replica of the group.
@@ -370,6 +391,10 @@ fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
         // As the refusal advises.
         cluster.nodes[2].start();
         cluster.wait_ready();
+        // The removal moves a third of all slots, which the short form does only once.
+        if replicas == "2" && !is_long() {
+            continue;
+        }
         let respelt = dead.replace(':', ":0");
         let told = operate(&cluster.nodes[0], &["remove-node", &respelt]).unwrap_or_else(|error| panic!("{error}"));
         assert!(told.contains(&format!("{dead} has left the cluster")), "{told}");

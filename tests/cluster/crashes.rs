@@ -17,6 +17,7 @@ use super::growing::{AT_EASE, homes, operate, wait_even, wait_spread};
 use super::harness::{Cluster, Node, Reply, eventually};
 use super::moves::{check_each_once, place, start_move};
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const META: &str = "0";
@@ -56,7 +57,8 @@ impl Trial {
             let set = || client.call(&["SET", &key, &key]).is_ok_and(|reply| reply.text() == "OK");
             eventually(LIMIT, || format!("{key} is written"), set);
         }
-        trial.clients = write_at_ease(&trial.stop, &trial.cluster.ports(), Duration::from_millis(40));
+        let pause = Duration::from_millis(ByLength { short: 160, long: 40 }.get());
+        trial.clients = write_at_ease(&trial.stop, &trial.cluster.ports(), pause);
         trial
     }
 

@@ -4,14 +4,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::harness::{Cluster, ClusterClient, Node, eventually};
+use super::harness::{Cluster, ClusterClient, Node, eventually, eventually_with_backoff};
 use super::shim::Shim;
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
 const KEYS: usize = 50;
 const START_MAX: Duration = Duration::from_secs(30);
 /// None of the starts does more.
 const OPERATIONS_MAX: i64 = 400;
+/// The short form tries every seventh operation. Seven is prime, so it meets each of the steps that replace a file.
+const OPERATION_STEP: ByLength<usize> = ByLength { short: 7, long: 1 };
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
@@ -50,7 +53,11 @@ fn start_into(fault: Fault, operation: i64, node: &mut Node, shim: &Shim) {
 
 /// Calls `start` with each operation in turn, until one is not reached.
 fn at_each_operation(shim: &Shim, fault: Fault, mut start: impl FnMut(i64)) {
-    for operation in 1..OPERATIONS_MAX {
+    let first = match fault {
+        Fault::Error => 1,
+        Fault::PowerLoss => ByLength { short: 4, long: 1 }.get(),
+    };
+    for operation in (first..OPERATIONS_MAX).step_by(OPERATION_STEP.get()) {
         start(operation);
         if !shim.is_fault_over() {
             shim.spare_operations();
@@ -196,7 +203,7 @@ fn wait_for_voters(cluster: &Cluster, when: &str) {
         let replicas = status["groups"].as_array().into_iter().flatten().flat_map(|group| group["replicas"].as_array());
         nodes == 3 && replicas.flatten().all(|replica| replica["voter"] == true)
     };
-    eventually(
+    eventually_with_backoff(
         Duration::from_secs(60),
         || format!("three voters {when}: {:?}\n{}", said(), cluster.nodes[0].log()),
         || said().iter().all(|status| are_voters(status)),

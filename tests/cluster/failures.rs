@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::harness::{Cluster, ClusterClient, Connection, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Reply, eventually, eventually_with_backoff};
 use crate::host::{Stopwatch, VIOLATION};
+use crate::length::ByLength;
 
 const CLIENTS: usize = 8;
 
@@ -23,7 +24,7 @@ pub struct Written {
 
 /// Each client counts up its own keys until told to stop.
 pub fn write_until(stop: &Arc<AtomicBool>, ports: &[u16]) -> Vec<std::thread::JoinHandle<Written>> {
-    write_at_ease(stop, ports, Duration::ZERO)
+    write_at_ease(stop, ports, Duration::from_millis(ByLength { short: 4, long: 0 }.get()))
 }
 
 /// The same with a pause after each call.
@@ -312,7 +313,7 @@ fn a_wiped_node_joins_as_a_new_replica_and_never_founds_a_second_cluster() {
     cluster.wait_ready();
     let id = cluster.nodes[0].ask(&["CLUSTER", "MYID"]).text();
     assert_ne!(id, id_before, "a wiped node is a new node");
-    eventually(
+    eventually_with_backoff(
         Duration::from_secs(30),
         || "the new replicas vote".to_owned(),
         || {
@@ -402,7 +403,7 @@ fn snapshots_bring_back_restarted_and_new_replicas_after_the_log_was_purged() {
     cluster.nodes[other].start();
     cluster.wait_ready();
     let watcher = (other + 1) % 3;
-    eventually(
+    eventually_with_backoff(
         Duration::from_secs(60),
         || format!("the new replicas vote\n{}", cluster.nodes[other].log()),
         || {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvorum::slot::{KeySlot, SLOT_COUNT};
 
 use super::disks::Disk;
-use super::harness::{Cluster, ClusterClient, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Node, Reply, eventually, eventually_with_backoff};
 use super::large_data::{largest_snapshot, take_snapshot};
 use super::moves::{place, start_move};
 use crate::host::VIOLATION;
@@ -111,7 +111,7 @@ fn a_node_with_a_full_disk_leaves_its_groups_to_the_others_and_catches_up_by_its
         let status = cluster.nodes[1].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
         !status.contains("\"full\"") && !status.replace("\"lag_entries\":0", "").contains("\"lag_entries\"")
     };
-    eventually(WAIT, || format!("the node has caught up\n{}", cluster.nodes[0].log()), caught_up);
+    eventually_with_backoff(WAIT, || format!("the node has caught up\n{}", cluster.nodes[0].log()), caught_up);
     cluster.nodes[1].kill();
     let mut survivors = ClusterClient::new(&[cluster.nodes[0].port, cluster.nodes[2].port]);
     eventually(
@@ -366,7 +366,7 @@ fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
     assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &leaving]).text(), "OK");
     // Its replica is not on its way any more, nor is it anywhere else.
     let stays = || states(&cluster.nodes[0]).contains(&"full".to_owned()) && !status().contains("\"leaving\":true");
-    eventually(MOVE_WAIT, || format!("the replica stays: {}", told()), stays);
+    eventually_with_backoff(MOVE_WAIT, || format!("the replica stays: {}", told()), stays);
     assert_eq!(cluster.nodes[added].log().matches("does not fit the disk").count(), 1, "{}", told());
     assert_eq!(states(&cluster.nodes[0]).len(), 4);
     disk.free();
@@ -424,7 +424,7 @@ fn slots_leave_a_group_that_is_short_of_space_and_what_waits_for_it_holds_up_no_
 
     let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
     start_move(&cluster, &waiting_slot, &short);
-    eventually(WAIT, status, || status().contains(&format!("group {short} is short of disk space")));
+    eventually_with_backoff(WAIT, status, || status().contains(&format!("group {short} is short of disk space")));
     start_move(&cluster, &passing_slot, third);
     eventually(WAIT, status, || group_of(passing).is_some_and(|group| group == third));
     start_move(&cluster, &slot, &from);

@@ -7,14 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
-use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually, eventually_with_backoff};
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
 /// Steps that no machine is too slow for.
 pub const LIMIT: Duration = Duration::from_secs(240);
 /// Elections for want of processor time, where many nodes share two cores, are not what these tests are about.
 pub const AT_EASE: [&str; 6] =
     ["--heartbeat-ms", "200", "--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
+
+/// For tests that move hundreds of slots. A move between groups of one replica costs a third of the processor time.
+pub const REPLICAS_FOR_MANY_MOVES: ByLength<[&str; 2]> =
+    ByLength { short: ["--replicas", "1"], long: ["--replicas", "3"] };
 
 pub fn address(node: &Node) -> String {
     format!("127.0.0.1:{}", node.port)
@@ -64,7 +69,7 @@ pub fn wait_spread(member: &Node, nodes: &[&Node], expected: &[usize]) {
         counts.sort_unstable();
         Some(counts)
     };
-    eventually(
+    eventually_with_backoff(
         LIMIT,
         || {
             let logs: Vec<String> = nodes.iter().map(|node| node.log()).collect();
@@ -85,7 +90,11 @@ pub fn wait_even(member: &Node, groups: usize) {
         let even = counts.iter().all(|count| (share * 9 / 10..=share * 11 / 10 + 1).contains(count));
         Some(counts.len() == groups && even && status["moves"].as_array()?.is_empty())
     };
-    eventually(LIMIT, || format!("{groups} groups share the slots: {}", status()), || is_even() == Some(true));
+    eventually_with_backoff(
+        LIMIT,
+        || format!("{groups} groups share the slots: {}", status()),
+        || is_even() == Some(true),
+    );
 }
 
 fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHandle<Written>>) {
@@ -107,7 +116,7 @@ fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHa
 fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     let stop = Arc::new(AtomicBool::new(false));
-    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
+    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 100, long: 2 }.get()));
     let join = format!("127.0.0.1:1,{}", address(&cluster.nodes[1]));
     for _ in 0..2 {
         let index = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
@@ -201,7 +210,7 @@ fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_i
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).expect("answers");
-    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
     let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
     cluster.nodes[joiner].replace_flag("--election-timeout-max-ms", "4500");
     cluster.nodes[joiner].start();
@@ -211,7 +220,11 @@ fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_i
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     cluster.nodes[2].replace_flag("--election-timeout-max-ms", "4500");
     cluster.nodes[2].start();
-    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("1 pair(s) of nodes NOT CONNECTED"));
+    eventually_with_backoff(
+        LIMIT,
+        || status(&cluster),
+        || status(&cluster).contains("1 pair(s) of nodes NOT CONNECTED"),
+    );
 }
 
 #[test]
@@ -349,7 +362,7 @@ fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_los
     let status = || operate(all[0], &["status"]).unwrap_or_else(|error| error);
     let refusal = operate(all[0], &["add-node", &address(all[2])]).unwrap_err();
     assert!(refusal.contains("not given up yet") && refusal.contains("--join"), "{refusal}");
-    eventually(LIMIT, status, || status().contains("LOST"));
+    eventually_with_backoff(LIMIT, status, || status().contains("LOST"));
     operate(all[0], &["add-node", &address(all[2])]).unwrap_or_else(|error| panic!("{error}\n{}", all[2].log()));
     wait_spread(all[0], &all, &[3; 3]);
 }
@@ -431,13 +444,13 @@ fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
     cluster.nodes[index].kill();
     let founders: BTreeSet<String> = cluster.nodes[..index].iter().map(address).collect();
     let votes = || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == founders;
-    eventually(LIMIT, || status(&cluster), votes);
+    eventually_with_backoff(LIMIT, || status(&cluster), votes);
     let refusal = order(&cluster, &["REMOVE", &new, "force"]);
     assert!(refusal.contains(&format!("`kvorum cluster remove-node {old} --cancel` keeps it")), "{refusal}");
 
     assert_eq!(order(&cluster, &["REMOVE", &old, "cancel"]), "OK");
     eventually(LIMIT, || status(&cluster), || order(&cluster, &["REMOVE", &new, "force"]) == "OK");
-    eventually(LIMIT, || status(&cluster), || !status(&cluster).contains(&new));
+    eventually_with_backoff(LIMIT, || status(&cluster), || !status(&cluster).contains(&new));
     let rest: Vec<&Node> = cluster.nodes[..index].iter().collect();
     wait_spread(rest[0], &rest, &[3; 3]);
 }
@@ -481,7 +494,7 @@ fn slot_counts(member: &Node) -> Option<Vec<u64>> {
 
 #[test]
 fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
     cluster.wait_ready();
     let member = &cluster.nodes[0];
     let told = |words: &[&str]| operate(member, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
@@ -563,7 +576,7 @@ fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
     for node in &cluster.nodes {
         let events = || operate(node, &["events"]).unwrap_or_default();
         let is_whole = |told: String| told.contains("was founded") && told.matches("is paused").count() == 200;
-        eventually(LIMIT, events, || is_whole(events()));
+        eventually_with_backoff(LIMIT, events, || is_whole(events()));
     }
 }
 
@@ -578,7 +591,7 @@ fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
     let lost = address(&cluster.nodes[2]);
     let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_default();
     let is_lost = || status().lines().any(|line| line.starts_with(&lost) && line.contains(" LOST "));
-    eventually(LIMIT, status, is_lost);
+    eventually_with_backoff(LIMIT, status, is_lost);
     let (port, directory) = (cluster.nodes[2].port, cluster.directory().join("another"));
     let member = address(&cluster.nodes[0]);
     let words = ["--port", &port.to_string(), "--data-dir", &directory.display().to_string(), "--join", &member];
@@ -611,7 +624,7 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
     leader.wait_stopped();
     let other = cluster.nodes.iter().find(|node| node.port != leader.port).expect("there are four");
     let voters = || homes(other, 1, true);
-    eventually(
+    eventually_with_backoff(
         LIMIT,
         || format!("others than {} vote: {:?}", address(leader), voters()),
         || voters().len() == 3 && !voters().contains(&address(leader)),

@@ -20,6 +20,8 @@ const BLOCK_PORTS: u16 = 500;
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const READY_WAIT: Duration = Duration::from_secs(60);
 const CONNECT_WAIT: Duration = Duration::from_secs(10);
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// For the kernel's report of a request that met a closed connection.
 const REPORT_WAIT: Duration = Duration::from_millis(200);
 
@@ -499,7 +501,17 @@ pub fn eventually(limit: Duration, what: impl Fn() -> String, mut condition: imp
     let waited = Stopwatch::start();
     while !condition() {
         assert!(!waited.is_over(limit), "within {limit:?}: {}", what());
-        std::thread::sleep(Duration::from_millis(10));
+        std::thread::sleep(POLL_PAUSE);
+    }
+}
+
+/// Like [`eventually`], for a condition that is costly to check, such as one that reads the cluster's status. The pause
+/// between checks grows with the wait, so the condition must stay true once it holds.
+pub fn eventually_with_backoff(limit: Duration, what: impl Fn() -> String, mut condition: impl FnMut() -> bool) {
+    let waited = Stopwatch::start();
+    while !condition() {
+        assert!(!waited.is_over(limit), "within {limit:?}: {}", what());
+        std::thread::sleep((waited.elapsed() / 8).clamp(POLL_PAUSE, POLL_PAUSE_MAX));
     }
 }
 

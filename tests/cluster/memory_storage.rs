@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::harness::{Cluster, Node, Reply, eventually};
+use super::harness::{Cluster, Node, Reply, eventually, eventually_with_backoff};
 use super::settings::WAIT;
 
 const MEMORY: [&str; 2] = ["--storage", "memory"];
@@ -107,7 +107,7 @@ fn a_restarted_node_is_not_ready_until_it_votes() {
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     let readiness = || cluster.nodes[1].ask_http("/readyz");
-    eventually(WAIT, readiness, || operate(&cluster.nodes[2], &["events"]).contains("gets new replicas"));
+    eventually_with_backoff(WAIT, readiness, || operate(&cluster.nodes[2], &["events"]).contains("gets new replicas"));
     // Longer than a node on disk waits for a group without a leader.
     let since = Instant::now();
     while since.elapsed() < Duration::from_secs(8) {
@@ -181,7 +181,7 @@ fn with_one_replica_a_node_takes_only_its_own_keys_along() {
     let mut dead = cluster.nodes.remove(2);
     dead.kill();
     let events = || operate(&cluster.nodes[0], &["events"]);
-    eventually(WAIT, events, || events().contains("is away"));
+    eventually_with_backoff(WAIT, events, || events().contains("is away"));
     let [old, new] = [&dead, &cluster.nodes[1]].map(|node| node.address().to_string());
     let refusal = try_operate(&cluster.nodes[0], &["replace-node", &old, &new]).stderr;
     assert!(String::from_utf8_lossy(&refusal).contains("remove-node --force"), "{}", String::from_utf8_lossy(&refusal));
@@ -199,7 +199,7 @@ fn a_dead_node_that_holds_up_a_reset_can_be_removed_from_three() {
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     let events = || operate(&cluster.nodes[0], &["events"]);
-    eventually(WAIT, events, || events().contains("gets new replicas"));
+    eventually_with_backoff(WAIT, events, || events().contains("gets new replicas"));
     operate(&cluster.nodes[0], &["remove-node", &dead.address().to_string(), "--force"]);
     assert_eq!(keys_left(&cluster, "v"), [0; 0]);
 }
@@ -276,7 +276,7 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
             };
             status["groups"].as_array().unwrap().iter().all(|group| voter_count(group) == 3)
         };
-        eventually(WAIT, status, has_three_voters);
+        eventually_with_backoff(WAIT, status, has_three_voters);
         is_done.store(true, Ordering::Relaxed);
         counting.join().unwrap()
     });

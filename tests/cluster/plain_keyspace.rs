@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::growing::operate;
+use super::growing::{REPLICAS_FOR_MANY_MOVES, operate};
 use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
 use super::moves::place;
 use super::pubsub::{check, next, say, send};
+use crate::length::ByLength;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The number of moves and hand-overs that a test under churn lives through.
@@ -418,7 +419,8 @@ fn split_commands_happen_once_and_in_order_while_slots_and_leaders_move() {
 
 #[test]
 fn split_commands_go_on_while_the_number_of_groups_changes() {
-    let cluster = start(3, 1, &[]);
+    let cluster = start(3, 1, &REPLICAS_FOR_MANY_MOVES.get());
+    let pause = Duration::from_millis(ByLength { short: 40, long: 0 }.get());
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // The clients share their keys, so one thread takes turns at the nodes.
@@ -428,6 +430,7 @@ fn split_commands_go_on_while_the_number_of_groups_changes() {
             while !is_over.load(Ordering::Relaxed) {
                 check_split_pipeline(&mut clients[round % 3], round);
                 round += 1;
+                std::thread::sleep(pause);
             }
             round
         });

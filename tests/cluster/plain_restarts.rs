@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use super::harness::{Cluster, Connection, Node, eventually};
 use super::plain_load::{Load, WAIT_MAX};
 use super::pubsub::{check, next, say, send, wait_for_info};
+use crate::length::ByLength;
 
 /// The node that is harmed. The clients that must not notice are at the other two.
 const VICTIM: usize = 0;
@@ -57,14 +58,15 @@ fn hand_over_and_restart(groups: &str) {
 
     // A hand-over spares the old leader's own clients too.
     let load = Load::start("hand-overs", cluster.nodes.iter().map(Node::address).collect());
-    for node in [1, 2, 0, 2, 1, 0] {
+    for node in [1, 2, 0, 2, 1, 0].into_iter().take(ByLength { short: 3, long: 6 }.get()) {
         take_leadership(&cluster.nodes[node]);
         load.wait_served();
     }
     load.finish();
 
     let load = Load::start("restarts", addresses_of_survivors(&cluster));
-    for _ in 0..2 {
+    let restarts = ByLength { short: 1, long: 2 }.get();
+    for _ in 0..restarts {
         take_leadership(&cluster.nodes[VICTIM]);
         load.wait_served();
         assert_eq!(cluster.nodes[VICTIM].stop(), Some(0));

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::growing::{AT_EASE, LIMIT, address, operate, wait_spread};
-use super::harness::{Cluster, Connection, Node, Reply, eventually};
+use super::harness::{Cluster, Connection, Node, Reply, eventually, eventually_with_backoff};
 use super::settings::{kvorum, outcome, wait_ready};
 
 pub const PLAIN: [&str; 2] = ["--cluster-enabled", "no"];
@@ -130,7 +130,7 @@ fn a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
     assert_eq!(node.stop(), Some(0));
     node.remove_flag("--cluster-enabled");
     node.start();
-    eventually(LIMIT, || node.log(), || group_count(node) == 2);
+    eventually_with_backoff(LIMIT, || node.log(), || group_count(node) == 2);
 }
 
 #[test]

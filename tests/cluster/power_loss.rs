@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::harness::{Cluster, Node, Reply, eventually};
+use super::harness::{Cluster, Node, Reply, eventually, eventually_with_backoff};
 use super::shim::Shim;
 use crate::host::VIOLATION;
 
@@ -76,7 +76,7 @@ fn a_node_that_may_have_lost_writes_joins_anew_and_counts_again() {
     assert_ne!(before, after, "it is not the replica it was");
     assert!(cluster.nodes[0].directory.join("set-aside/log").is_dir(), "what it had is kept");
     // It is a voter again when the cluster lives without one of the others.
-    eventually(
+    eventually_with_backoff(
         Duration::from_secs(60),
         || format!("three voters: {}", cluster.nodes[1].log()),
         || {

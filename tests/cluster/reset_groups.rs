@@ -3,7 +3,7 @@
 use kvorum::slot::KeySlot;
 
 use super::growing::{AT_EASE, LIMIT, address, operate};
-use super::harness::{Cluster, Node, eventually};
+use super::harness::{Cluster, Node, eventually, eventually_with_backoff};
 use super::plain_server::status;
 use super::pubsub::say;
 use super::settings::wait_ready;
@@ -33,7 +33,7 @@ fn expect(cluster: &Cluster, words: &[&str], expected: &str) {
 /// Waits out elections of the meta group.
 fn preview(node: &Node) -> String {
     let preview = || operate(node, &["reset-groups"]).unwrap_or_else(|error| error);
-    eventually(LIMIT, preview, || preview().contains("Nothing was changed"));
+    eventually_with_backoff(LIMIT, preview, || preview().contains("Nothing was changed"));
     preview()
 }
 
@@ -61,7 +61,7 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
     }
     let told = operate(asked, &RESET).unwrap();
     assert!(told.contains("Done: slots 0-340 are empty"), "{told}");
-    eventually(LIMIT, || status(asked).to_string(), || status(asked)["moves"] == serde_json::json!([]));
+    eventually_with_backoff(LIMIT, || status(asked).to_string(), || status(asked)["moves"] == serde_json::json!([]));
     for (key, value) in [(&lost, "(nil)"), (&leaving, "(nil)"), (&arriving, "old"), (&kept, "old")] {
         expect(&cluster, &["GET", key], value);
         expect(&cluster, &["SET", key, "new"], "OK");
@@ -92,11 +92,11 @@ fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_con
     cluster.nodes[1].kill();
     let (asked, paused) = (&cluster.nodes[4], address(&cluster.nodes[0]));
     let refusal = || operate(asked, &RESET).unwrap_err();
-    eventually(LIMIT, refusal, || refusal().contains(&format!("can be reached from here: {paused}.")));
+    eventually_with_backoff(LIMIT, refusal, || refusal().contains(&format!("can be reached from here: {paused}.")));
     cluster.nodes[0].kill();
     operate(&cluster.nodes[4], &RESET).unwrap();
     let is_known = || status(&cluster.nodes[4])["groups"].as_array().unwrap().iter().all(|group| group["id"] != 1);
-    eventually(LIMIT, || status(&cluster.nodes[4]).to_string(), is_known);
+    eventually_with_backoff(LIMIT, || status(&cluster.nodes[4]).to_string(), is_known);
 
     // The old majority meets no member at its start. Then it meets one member, which cannot lead the meta group.
     cluster.nodes[2..].iter_mut().for_each(Node::kill);

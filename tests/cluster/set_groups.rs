@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
-use super::growing::{AT_EASE, LIMIT, address, operate, wait_even};
-use super::harness::{Cluster, Node, eventually};
+use super::growing::{AT_EASE, LIMIT, REPLICAS_FOR_MANY_MOVES, address, operate, wait_even};
+use super::harness::{Cluster, Node, eventually, eventually_with_backoff};
 use super::plain_server::{group_count, status};
 use super::settings::wait_ready;
 use super::upgrades::{Build, start_as};
+use crate::length::ByLength;
 
 /// The keys lie in different groups of a cluster of three.
 const ACROSS_SLOTS: [&str; 5] = ["MSET", "a", "1", "b", "2"];
@@ -28,10 +29,10 @@ fn meta_leader(cluster: &Cluster) -> Option<usize> {
 
 #[test]
 fn three_groups_become_one_and_three_again_under_load() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
     let (node, mut client) = (&cluster.nodes[1], cluster.client());
     let stop = Arc::new(AtomicBool::new(false));
-    let writers = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(10));
+    let writers = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 10 }.get()));
     assert!(client.call(&ACROSS_SLOTS).unwrap().text().starts_with("CROSSSLOT"));
 
     let told = set_groups(node, "1");
@@ -79,14 +80,14 @@ fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
     let leader = leader.unwrap();
     cluster.nodes[leader].kill();
     let survivor = &cluster.nodes[(leader + 1) % 3];
-    eventually(LIMIT, || status(survivor).to_string(), || group_count(survivor) == 11);
+    eventually_with_backoff(LIMIT, || status(survivor).to_string(), || group_count(survivor) == 11);
 
     // One node has missed the end of the change, and one is told the new count.
     cluster.nodes[(leader + 1) % 3].replace_flag("--groups", "11");
     [1, 2].into_iter().for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
     cluster.nodes.iter_mut().for_each(Node::start);
     for node in &cluster.nodes {
-        eventually(LIMIT, || node.log(), || group_count(node) == 11);
+        eventually_with_backoff(LIMIT, || node.log(), || group_count(node) == 11);
         wait_ready(node);
         assert!(operate(node, &["status"]).unwrap().contains("11 group(s), set to 11"));
     }

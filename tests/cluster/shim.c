@@ -1,6 +1,7 @@
 /* Loaded into a node before the C library: fails its syncs or slows them down, lets one operation on its files fail or be its last, and shifts its wall
  * clock, as a file says that is shared with the test; and notes what a power loss would take (see shim.rs). */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
@@ -191,8 +192,15 @@ int fdatasync(int file) {
     return sync_file(SYS_fdatasync, file);
 }
 
+/* The C library reads the clock without a system call. This is null until the constructor has run. */
+static int (*library_clock_gettime)(clockid_t, struct timespec *);
+
+__attribute__((constructor)) static void find_library_clock(void) {
+    library_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+}
+
 int clock_gettime(clockid_t clock, struct timespec *now) {
-    int result = syscall(SYS_clock_gettime, clock, now);
+    int result = library_clock_gettime ? library_clock_gettime(clock, now) : syscall(SYS_clock_gettime, clock, now);
     if (result == 0 && clock == CLOCK_REALTIME)
         now->tv_sec += control()->wall_ahead_seconds;
     return result;

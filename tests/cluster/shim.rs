@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::harness::Node;
@@ -29,16 +30,24 @@ const SEGMENT_PREFIX: &str = "wal-";
 /// Bytes of `shim.c`'s `struct note`.
 const NOTE_BYTES: usize = 24;
 
+/// The library, compiled once for all tests; `None` where there is no compiler.
+static COMPILED: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
+    let directory = tempfile::tempdir().expect("a directory");
+    let library = directory.path().join("shim.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/shim.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-O1", "-Wall", "-Werror", "-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library);
+    let output = compiler.output().ok()?;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(std::fs::read(library).expect("the compiler has written it"))
+});
+
 impl Shim {
     /// `None` where there is no compiler. `directory` is the test's own, `name` one in it.
     pub fn build(directory: &Path, name: &str) -> Option<Self> {
         let (library, path) = (directory.join("shim.so"), directory.join(name));
         if !library.exists() {
-            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/shim.c");
-            let mut compiler = Command::new("cc");
-            compiler.args(["-O1", "-Wall", "-Werror", "-shared", "-fPIC", source, "-o"]).arg(&library);
-            let output = compiler.output().ok()?;
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            std::fs::write(&library, COMPILED.as_ref()?).expect("writes");
         }
         let control = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let undo = directory.join(format!("{name}.undo"));

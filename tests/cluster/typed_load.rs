@@ -8,9 +8,11 @@ use std::time::Duration;
 use super::harness::{Cluster, ClusterClient, Reply};
 use super::stored_data::read;
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
 /// Some checks are writes, which share their syncs if they come together.
 const CHECKER_COUNT: usize = 32;
+const PAUSE_MS: ByLength<u64> = ByLength { short: 50, long: 20 };
 
 /// A write, a request that finds its trace, and the answer to that. `@` stands for the writer's hash tag, `#` for the
 /// number of the round, and `$` for the write's reply.
@@ -71,7 +73,7 @@ fn write(stop: &AtomicBool, ports: &[u16], writer: usize) -> Vec<[String; 2]> {
                 // The outcome is unknown, so either is right.
                 Err(_) => (),
             }
-            std::thread::sleep(Duration::from_millis(20));
+            std::thread::sleep(Duration::from_millis(PAUSE_MS.get()));
         }
     }
     traces

@@ -12,14 +12,17 @@ use std::time::Duration;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
 use super::growing::{AT_EASE, LIMIT, address, operate};
-use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, encode, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, encode, eventually, eventually_with_backoff};
 use super::proxy::{prepare_proxy, wait_for_reply};
 use super::stored_data::{check_keys, read, unpack};
 use super::typed_load::TypedLoad;
+use crate::length::{ByLength, is_long};
 
 /// The feature level of this build.
 const LEVEL: u64 = 4;
 const RELEASES: [Build; 3] = [Build::Release01, Build::Release02, Build::Release03];
+/// The stages of a rolling upgrade at which the cluster is exercised.
+const ROUNDS: [&str; 3] = ["one-upgraded", "two-upgraded", "all-upgraded"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
@@ -89,7 +92,7 @@ fn level_at(node: &Node) -> u64 {
 }
 
 pub fn wait_for_latest_level(cluster: &Cluster) {
-    cluster.nodes.iter().for_each(|node| eventually(LIMIT, || node.log(), || level_at(node) == LEVEL));
+    cluster.nodes.iter().for_each(|node| eventually_with_backoff(LIMIT, || node.log(), || level_at(node) == LEVEL));
 }
 
 /// The slot and the group of a key that the writers use and `node` leads. Waits until the node leads a group.
@@ -104,7 +107,7 @@ fn slot_led_by(node: &Node) -> (String, String) {
         found = (0..20).find_map(place);
         found.is_some()
     };
-    eventually(LIMIT, || format!("it leads a group\n{}", node.log()), finds);
+    eventually_with_backoff(LIMIT, || format!("it leads a group\n{}", node.log()), finds);
     found.expect("it was found")
 }
 
@@ -152,28 +155,35 @@ fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
 
 #[test]
 fn nodes_of_release_0_1_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release01);
+    check_rolling_upgrade(Build::Release01, "all-upgraded");
 }
 
 #[test]
 fn nodes_of_release_0_2_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release02);
+    check_rolling_upgrade(Build::Release02, "two-upgraded");
 }
 
 #[test]
 fn nodes_of_release_0_3_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release03);
+    check_rolling_upgrade(Build::Release03, "one-upgraded");
 }
 
-fn check_rolling_upgrade(old: Build) {
+/// The short form exercises the cluster only in `short_round`, which is another for each release.
+fn check_rolling_upgrade(old: Build, short_round: &str) {
     let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
-    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
+    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 2 }.get()));
+    let rounds = ByLength { short: vec![short_round], long: ROUNDS.to_vec() }.get();
+    let exercise_if_chosen = |cluster: &mut Cluster, odd, round| {
+        if rounds.contains(&round) {
+            exercise(cluster, odd, round);
+        }
+    };
     let typed_load = (old != Build::Release01).then(|| TypedLoad::start(&stop, &cluster.ports()));
     restart_as(&mut cluster, 0, Build::OtherHash);
-    exercise(&mut cluster, 0, "one-upgraded");
+    exercise_if_chosen(&mut cluster, 0, "one-upgraded");
     restart_as(&mut cluster, 1, Build::Current);
-    exercise(&mut cluster, 2, "two-upgraded");
+    exercise_if_chosen(&mut cluster, 2, "two-upgraded");
 
     // Node 1 is stopped to go back, so the level must not rise although node 2 was the last to run the old release.
     assert_eq!(cluster.nodes[1].stop(), Some(0));
@@ -190,7 +200,7 @@ fn check_rolling_upgrade(old: Build) {
     wait_for_latest_level(&cluster);
     let events = operate(&cluster.nodes[0], &["events"]).expect("the node answers");
     assert!(events.contains(&format!("entries are written at feature level {LEVEL}")), "{events}");
-    exercise(&mut cluster, 1, "all-upgraded");
+    exercise_if_chosen(&mut cluster, 1, "all-upgraded");
 
     stop.store(true, Ordering::Relaxed);
     let written: Vec<Written> = clients.into_iter().map(|client| client.join().expect("no client fails")).collect();
@@ -198,7 +208,7 @@ fn check_rolling_upgrade(old: Build) {
     if let Some(load) = typed_load {
         load.check(&cluster);
     }
-    check_rounds(&cluster, &["one-upgraded", "two-upgraded", "all-upgraded"]);
+    check_rounds(&cluster, &rounds);
     let sum = |count: fn(&Written) -> u64| written.iter().map(count).sum::<u64>();
     let writes = sum(|written| written.keys.values().map(|(last, _)| *last).max().unwrap_or(0));
     let (errors, unknown) = (sum(|written| written.errors.len() as u64), sum(|written| written.unknown as u64));
@@ -225,6 +235,10 @@ fn check_forwarding_during_an_upgrade(old: Build) {
     let large = "0123456789".repeat(60_000);
     for upgraded in 0..3 {
         restart_as(&mut cluster, upgraded, Build::Current);
+        // The short form checks only the first mix of releases.
+        if upgraded > 0 && !is_long() {
+            continue;
+        }
         // Both releases lead a group.
         cluster.nodes.iter().for_each(|node| drop(slot_led_by(node)));
         for (port, key) in cluster.ports().into_iter().flat_map(|port| ["a", "b", "c"].map(|key| (port, key))) {
@@ -353,8 +367,9 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 
 #[test]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
+    let releases = ByLength { short: &[Build::Release01, Build::Release03][..], long: &RELEASES[..] }.get();
     // The first node writes the founding plan.
-    for (old, place) in RELEASES.into_iter().flat_map(|old| [(old, 0), (old, 1)]) {
+    for (old, place) in releases.iter().flat_map(|&old| [(old, 0), (old, 1)]) {
         let mut builds = [Build::OtherHash; 2];
         builds[place] = old;
         let mut cluster = start_cluster(&builds);

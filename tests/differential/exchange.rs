@@ -7,8 +7,9 @@ use super::reply::{Compare, Reply, exact, unordered, unordered_pairs};
 use super::template::Templates;
 use crate::cluster::harness::{Cluster, Connection};
 use crate::faults::random::Random;
+use crate::length::ByLength;
 
-const ROUNDS: usize = 8;
+const ROUNDS: ByLength<usize> = ByLength { short: 2, long: 8 };
 const ALL: &[Version] = &[Redis(7, 0), Valkey(7, 2)];
 
 /// A value in the key `k`.
@@ -121,7 +122,7 @@ fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
             Oracle::first_since(&oracles, since, &format!("{verb} {:?}", sample.writes)).map(Oracle::connect)
         };
         let (mut maker, mut reader) = (connect(sample.makers, "dumping"), connect(sample.readers, "restoring"));
-        for _ in 0..ROUNDS {
+        for _ in 0..ROUNDS.get() {
             sample.check(&mut templates, &mut ours, &mut also_ours);
             if let Some(maker) = &mut maker {
                 sample.check(&mut templates, maker, &mut ours);

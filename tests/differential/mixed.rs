@@ -22,10 +22,11 @@ use crate::cluster::harness::{Cluster, Connection, Node, encode, eventually};
 use crate::cluster::plain_restarts::wait_linked;
 use crate::cluster::proxy::{start_proxy, wait_for_reply};
 use crate::faults::random::Random;
+use crate::length::ByLength;
 use crate::transfer::tools::{STEADY, WAIT};
 
 /// For each test, which divides them among its ways to the leader and the two protocols.
-const COMMAND_COUNT: u64 = 9_000;
+const COMMAND_COUNT: ByLength<u64> = ByLength { short: 3_000, long: 9_000 };
 /// The most units in a pipeline is drawn from these. A unit is a template or a transaction.
 const PIPELINE_UNITS_MAX: [usize; 8] = [2, 4, 4, 12, 12, 12, 30, 200];
 const TAG_COUNT: usize = 4;
@@ -210,7 +211,7 @@ fn start(group_count: usize) -> (Cluster, Node) {
 fn compare(ways: &[(&str, &Node, &Node)], oracle: &Oracle, tag: Option<usize>) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
-    let command_count = number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT);
+    let command_count = number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT.get());
     let templates = Templates { pools: POOLS, random: Random::new(seed) };
     let mut generator = Generator { templates, tag, unit_count: 0 };
     for &(name, node, subscribed) in ways {

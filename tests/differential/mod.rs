@@ -31,9 +31,10 @@ use self::reply::{Compare, Reply, SHOWN_ITEMS_MAX, exact, show, unordered};
 use self::template::Templates;
 use crate::cluster::harness::{Cluster, Connection, encode};
 use crate::faults::random::Random;
+use crate::length::ByLength;
 
 const SEED: u64 = 1;
-const COMMAND_COUNT: u64 = 6_000;
+const COMMAND_COUNT: ByLength<u64> = ByLength { short: 1_000, long: 6_000 };
 /// Commands are sent in pipelines of up to this many templates, so that reads also ride along behind writes.
 const PIPELINE_MAX: usize = 24;
 /// One template in so many comes from [`BACKGROUND`].
@@ -93,7 +94,7 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64
     let (started, mut count) = (Instant::now(), 0);
     let is_done = |count| match number("KVORUM_DIFFERENTIAL_SECONDS") {
         Some(seconds) => started.elapsed().as_secs() >= seconds,
-        None => count >= number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT),
+        None => count >= number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT.get()),
     };
     let own = known_templates(family, oracle);
     let background: Vec<_> = BACKGROUND.templates.iter().map(|template| (*template, BACKGROUND.compare)).collect();

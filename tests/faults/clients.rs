@@ -16,11 +16,12 @@ use super::bank::ClientKind;
 use super::history::{Answer, Call, Op, Outcome};
 use super::random::Random;
 use crate::cluster::harness::{Connection, Reply};
+use crate::length::ByLength;
 
 pub const CLIENTS: usize = 20;
 const ATTEMPTS: usize = 16;
 /// Between two calls of a client, at random: the checker sees contention, and the machine is not saturated.
-const PAUSE_MS: (usize, usize) = (4, 12);
+const PAUSE_MS: ByLength<(usize, usize)> = ByLength { short: (10, 30), long: (4, 12) };
 /// Some clients give up early and make outcomes unknown; the others are there to be told, however late.
 const TIMEOUTS: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_millis(7_000)];
 /// One call in this many asks any node, as a client with an old map of the slots does: that is who finds stale leaders.
@@ -172,7 +173,8 @@ impl Client {
                 self.shared.last_ok_us[self.number].store(call.end.as_micros() as u64, Ordering::Relaxed);
             }
             self.shared.calls.lock().expect("no panic under the lock").extend(calls);
-            let pause = PAUSE_MS.0 + self.random.below(PAUSE_MS.1 - PAUSE_MS.0);
+            let (shortest, longest) = PAUSE_MS.get();
+            let pause = shortest + self.random.below(longest - shortest);
             std::thread::sleep(Duration::from_millis(pause as u64));
         }
     }

@@ -1,6 +1,6 @@
 //! The runs: Kvorum, which must pass, and a Redis Cluster, which must not.
 //!
-//! `KVORUM_FAULT_SECONDS` is how long faults go on (27), `KVORUM_FAULT_SEED` repeats a schedule, `KVORUM_FAULT_KINDS` names the kinds
+//! `KVORUM_FAULT_SECONDS` is how long faults go on, `KVORUM_FAULT_SEED` repeats a schedule, `KVORUM_FAULT_KINDS` names the kinds
 //! to choose from, `KVORUM_FAULT_FLAGS` adds flags to every node's, `KVORUM_FAULT_CONTROL=1` runs the control. A seed fixes faults and commands, not what the scheduler makes of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,8 +19,9 @@ use super::random::Random;
 use super::report::{Report, has_two_leaders};
 use super::schedule::{Fault, SNAPSHOT_INSTALLED, Schedule};
 use crate::host::{Host, Stopwatch};
+use crate::length::ByLength;
 
-const DEFAULT_SECONDS: u64 = 27;
+const DEFAULT_SECONDS: ByLength<u64> = ByLength { short: 15, long: 27 };
 /// A Redis Cluster has lost a write long before.
 const CONTROL_SECONDS: u64 = 120;
 /// Before a fault, and after it, for clients to work in peace.
@@ -57,7 +58,7 @@ pub struct Run {
 #[test]
 fn every_key_is_linearizable_through_every_fault() {
     let seed = seed();
-    let seconds = from_environment("KVORUM_FAULT_SECONDS").unwrap_or(DEFAULT_SECONDS);
+    let seconds = from_environment("KVORUM_FAULT_SECONDS").unwrap_or(DEFAULT_SECONDS.get());
     // Who names the seconds gets a fourth node, and so another run.
     let named = from_environment("KVORUM_FAULT_SECONDS").map(|seconds| format!(" KVORUM_FAULT_SECONDS={seconds}"));
     println!("replay: KVORUM_FAULT_SEED={seed}{}", named.unwrap_or_default());

@@ -18,8 +18,10 @@ use super::run::{from_environment, possible_kinds, seed};
 use super::schedule::{Fault, Schedule};
 use crate::cluster::harness::{Connection, Reply, encode, eventually};
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
-const DEFAULT_SECONDS: u64 = 12;
+/// The short form ends after the first faults and one that is drawn.
+const DEFAULT_SECONDS: ByLength<u64> = ByLength { short: 0, long: 12 };
 const FIRST_FAULTS: [Fault; 3] = [Fault::KillLeader, Fault::LeaderAlone, Fault::Transfers];
 /// With several groups all keys have this hash tag, and its slot keeps moving.
 const TAG: &str = "{bank}";
@@ -73,7 +75,7 @@ pub fn prove(layout: Layout, first: &[Fault], seconds: u64) {
 }
 
 fn seconds() -> u64 {
-    from_environment("KVORUM_TRANSACTION_SECONDS").unwrap_or(DEFAULT_SECONDS)
+    from_environment("KVORUM_TRANSACTION_SECONDS").unwrap_or(DEFAULT_SECONDS.get())
 }
 
 fn run(nodes: &mut Nodes, tag: &'static str, mut schedule: Schedule, seed: u64, seconds: u64) {

@@ -11,6 +11,7 @@ use super::sample::{ask, assert_same, contents, fill};
 use super::tools::{STEADY, WAIT, directories_of, keys_in, recover, seeded, succeed};
 use crate::cluster::harness::{Cluster, Node, eventually};
 use crate::host::VIOLATION;
+use crate::length::ByLength;
 
 pub const SMALL_FILES: &[&str] = &["--log-segment-bytes", "1mb", "--log-bytes-max", "1mb"];
 const PLAIN: &[&str] = &["--cluster-enabled", "no"];
@@ -158,7 +159,7 @@ fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
         let mut counts = Vec::new();
         for (path, whole) in files {
             let used = whole.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
-            for round in 0..if used < 10_000 { 2 } else { 14 } {
+            for round in 0..if used < 10_000 { 2 } else { ByLength { short: 7, long: 14 }.get() } {
                 let (mut bytes, at) = (whole.clone(), below(if round < 4 { used.min(100) } else { used }));
                 match round % 3 {
                     0 => bytes.truncate(at),
