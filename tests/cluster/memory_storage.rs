@@ -1,5 +1,6 @@
 //! `--storage memory`: what survives which restarts, and how the mode is chosen.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -245,6 +246,29 @@ fn a_cluster_on_disk_stays_on_disk() {
     assert_eq!(ask(&cluster, &["GET", "k"]).text(), "v");
 }
 
+fn grow_to_three_voters(cluster: &mut Cluster) {
+    let first = cluster.nodes[0].address().to_string();
+    for _ in 0..2 {
+        let joiner = cluster.add(&["--join", &first]);
+        cluster.nodes[joiner].start();
+        wait_ready(&cluster.nodes[joiner]);
+    }
+    let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
+    let has_three_voters = || {
+        let status: serde_json::Value = serde_json::from_str(&status()).expect("the status is JSON");
+        let voter_count = |group: &serde_json::Value| {
+            group["replicas"]
+                .as_array()
+                .expect("the status is JSON")
+                .iter()
+                .filter(|replica| replica["voter"] == true)
+                .count()
+        };
+        status["groups"].as_array().expect("the status is JSON").iter().all(|group| voter_count(group) == 3)
+    };
+    eventually_with_backoff(WAIT, status, has_three_voters);
+}
+
 #[test]
 fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
     let mut cluster = start(1, &["--groups", "1", "--log-bytes-max", "1mb"]);
@@ -262,24 +286,42 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
         });
         let has_written = || ask(&cluster, &["GET", "n"]).text().parse::<u32>().is_ok_and(|count| count > 500);
         eventually(WAIT, || "500 writes".to_owned(), has_written);
-        let first = cluster.nodes[0].address().to_string();
-        for _ in 0..2 {
-            let joiner = cluster.add(&["--join", &first]);
-            cluster.nodes[joiner].start();
-            wait_ready(&cluster.nodes[joiner]);
-        }
-        let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
-        let has_three_voters = || {
-            let status: serde_json::Value = serde_json::from_str(&status()).unwrap();
-            let voter_count = |group: &serde_json::Value| {
-                group["replicas"].as_array().unwrap().iter().filter(|replica| replica["voter"] == true).count()
-            };
-            status["groups"].as_array().unwrap().iter().all(|group| voter_count(group) == 3)
-        };
-        eventually_with_backoff(WAIT, status, has_three_voters);
+        grow_to_three_voters(&mut cluster);
         is_done.store(true, Ordering::Relaxed);
         counting.join().unwrap()
     });
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     assert_eq!(ask(&cluster, &["GET", "n"]).text(), count.to_string());
+}
+
+#[test]
+fn a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told() {
+    const ROUND_COUNT: usize = 400;
+    let mut cluster = start(1, &["--groups", "1"]);
+    let mut left: BTreeSet<String> = (0..2 * ROUND_COUNT).map(|member| member.to_string()).collect();
+    ask(&cluster, &[vec!["SADD", "set"], left.iter().map(String::as_str).collect()].concat());
+    let (mut client, mut ids) = (cluster.client(), Vec::new());
+    for round in 0..ROUND_COUNT {
+        // What these two choose depends on the op's place in its entry, and on the entry's stamp.
+        assert!(left.remove(&client.call(&["SPOP", "set"]).unwrap().text()));
+        ids.push(client.call(&["XADD", "stream", "*", "field", "value"]).unwrap().text());
+        // A script has an entry of its own, between two open ones.
+        let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "count"];
+        let increment = if round % 50 == 0 { &script[..] } else { &["INCR", "count"] };
+        assert_eq!(client.call(increment).unwrap().text(), (round + 1).to_string());
+    }
+    let metrics = cluster.nodes[0].ask_http("/metrics");
+    let entry_count = metrics.lines().find(|line| line.starts_with("kvorum_batch_ops_count")).unwrap();
+    assert!(entry_count.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < 3 * ROUND_COUNT, "{entry_count}");
+    grow_to_three_voters(&mut cluster);
+    assert!(!cluster.nodes[1].log().contains("installed a snapshot"), "the new replicas have replayed the log");
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    let items = |words: &[&str]| match ask(&cluster, words) {
+        Reply::Array(items) => items,
+        other => panic!("{words:?}: {other:?}"),
+    };
+    assert_eq!(items(&["SMEMBERS", "set"]).iter().map(Reply::text).collect::<BTreeSet<_>>(), left);
+    let id_of = |entry: &Reply| if let Reply::Array(parts) = entry { parts[0].text() } else { entry.text() };
+    assert_eq!(items(&["XRANGE", "stream", "-", "+"]).iter().map(id_of).collect::<Vec<_>>(), ids);
+    assert_eq!(ask(&cluster, &["GET", "count"]).text(), ROUND_COUNT.to_string());
 }

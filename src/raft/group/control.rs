@@ -38,6 +38,11 @@ impl Group {
     }
 
     pub(crate) async fn add_learner(&self, replica: ReplicaId, node: NodeId) -> Result<(), ChangeError> {
+        // § The learner's entry must not take the index of an entry that is applied already. A stamp on the ordinary
+        // path closes that entry.
+        if self.state.end_direct_path() && !self.stamp().await {
+            return Err(ChangeError("the newest writes are not logged yet".to_owned()));
+        }
         membership::add_learner(&self.raft, replica, node).await
     }
 

@@ -8,6 +8,7 @@
 //! nodes' own limits. `evaluating` forms those of transactions and scripts, with `overlay` on top of entries in flight.
 //! `waiting` and `watching` serve blocking commands and WATCH. `meta` is the group that holds the topology.
 //! `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a log that is kept in memory.
+//! `open_entry` is the direct path of a lone replica in memory.
 //! `control` and `meta_group` keep openraft's handle from the code outside `raft/`.
 //! `liveness` decides whether the deadlines of requests run. `inquiry` tells what has become of a forwarded call.
 //!
@@ -42,6 +43,7 @@ pub(super) mod membership;
 pub mod meta;
 mod meta_group;
 mod moves;
+mod open_entry;
 mod overlay;
 mod proposer;
 mod read_rounds;

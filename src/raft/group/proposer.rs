@@ -18,6 +18,7 @@ use crate::command::op::EntryFacts;
 use crate::keyspace::Time;
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
+use crate::raft::group::open_entry::Opening;
 use crate::raft::group::overlay::Overlay;
 use crate::raft::group::room::RoomState;
 use crate::raft::log::{GroupLog, Space};
@@ -33,7 +34,7 @@ const WINDOW_ENTRIES: usize = 4;
 /// when the entries before it are on disk, so a larger window would end leases during an upgrade.
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
-const BATCH_OPS_MAX: u32 = 1024;
+pub(super) const BATCH_OPS_MAX: u32 = 1024;
 /// Chunks below this size are proposed even when disk space is short, because the log's reserve is enough for them.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long an entry waits for the clients that the previous entry answered.
@@ -72,6 +73,7 @@ pub struct Proposer {
     pub(super) evictor: Evictor,
     pub(super) room: RoomState,
     pub(super) overlay: Overlay,
+    pub(super) opening: Opening,
     pub(super) log: GroupLog,
     /// No brief evaluation is tried before this time, because an earlier one ran long.
     pub(super) brief_from: Option<Instant>,
@@ -171,6 +173,7 @@ impl Proposer {
             evictor,
             room,
             overlay,
+            opening: Opening::default(),
             log,
             brief_from,
             space,
@@ -202,6 +205,10 @@ impl Proposer {
                 // The next entry may hold evictions alone.
                 () = self.evictor.account.pressed.notified() => (),
                 () = self.overlay.shrinks() => continue,
+                () = self.opening.expires() => {
+                    self.close_entry().await;
+                    continue;
+                }
             }
             self.take_waiting();
             if !self.forming.is_full() {
@@ -374,11 +381,13 @@ impl Proposer {
         in_vain: bool,
     ) {
         let (leader, origin) = (leadership.leader, self.state.origin);
+        let direct_id = self.state.next_direct_id(leader).filter(|_| leadership.window.in_flight().0 == 0);
         // The proposer's own chunk has no client, and a blocked client does not say which entry it follows.
         let comes_back = |submission: &&Submission| submission.chunk.waiter.is_none() && !submission.is_abandoned();
-        self.cohorts.proposed(seq, submissions.iter().filter(comes_back).count(), in_vain);
+        // On the direct path, writes share an entry without waiting for each other.
+        let cohort_size = if direct_id.is_some() { 0 } else { submissions.iter().filter(comes_back).count() };
+        self.cohorts.proposed(seq, cohort_size, in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
-        self.state.metrics.batch_ops.record(f64::from(count));
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
@@ -387,12 +396,21 @@ impl Proposer {
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
         self.state.progress.set_eager(self.cadence.has_time_to_spare());
-        self.state.metrics.batch_bytes.record(batch.0.len() as f64);
-        let in_flight = InFlight { seq, bytes: batch.0.len(), ops, evaluated_bytes, has_attempts, load };
+        let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
-        self.log.traced.note_proposal(leader, seq, &submissions);
+        match direct_id {
+            Some(_) => submissions.iter().flat_map(|one| &one.chunk.trace).for_each(|trace| trace.note_direct()),
+            None => self.log.traced.note_proposal(leader, seq, &submissions),
+        }
         let proposed = std::time::Instant::now();
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
+        if let Some(next) = direct_id
+            && self.write_directly(next, &header, batch.clone(), &ops).await
+        {
+            return;
+        }
+        self.close_entry().await;
+        self.record_entry(&batch);
         let state = self.state.clone();
         let completion = Completion::new(move |result: openraft::raft::ClientWriteResult<_>| match result {
             // The chunks were answered at apply, by rule (b) of `pending.rs`.
@@ -412,6 +430,13 @@ impl Proposer {
         // An error means that openraft's core has stopped, perhaps after appending the entry. The node then stops too,
         // and rule (e) resolves the entry.
         let _ = self.raft.write(batch).with_leader(leader).responder(completion).await;
+    }
+
+    /// Counts an entry that goes to openraft.
+    pub(super) fn record_entry(&self, batch: &Batch) {
+        let (header, _) = batch::decode(batch).expect("the proposer has encoded it");
+        self.state.metrics.batch_ops.record(f64::from(header.count));
+        self.state.metrics.batch_bytes.record(batch.0.len() as f64);
     }
 }
 

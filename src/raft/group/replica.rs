@@ -168,6 +168,7 @@ impl Replica {
         state.reporter = Reporter::new(seed.observer.clone());
         let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
         state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));
+        state.direct.is_possible = seed.storage == Storage::Memory;
         let state = Arc::new(state);
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
         seed.wait_out_lost_leases(replica, &log).await;
@@ -175,8 +176,7 @@ impl Replica {
         let place = seed.place(seed.storage, seed.directory(group, replica), state.heard_commit.clone());
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (config, applying) = (seed.raft_config.clone(), state.clone());
-        let store = log.clone().on_append(move |entry| applying.apply_ahead(entry));
+        let (config, store) = (seed.raft_config.clone(), log.clone());
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = runtime.spawn(start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {

@@ -232,7 +232,7 @@ impl NodeLog {
         GroupLog {
             key,
             tail,
-            backing: Backing::Memory { grown: Arc::default(), on_append: None },
+            backing: Backing::Memory { grown: Arc::default() },
             lease: Arc::default(),
             traced: Arc::default(),
         }

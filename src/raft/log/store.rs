@@ -57,11 +57,8 @@ pub(super) enum Backing {
     /// Records are not stored, and count as durable at once. `grown` is notified while the log is due to be trimmed.
     Memory {
         grown: Arc<Notify>,
-        on_append: Option<OnAppend>,
     },
 }
-
-type OnAppend = Arc<dyn Fn(&Entry) -> io::Result<()> + Send + Sync>;
 
 impl Debug for GroupLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -210,17 +207,6 @@ impl GroupLog {
             Backing::Disk(queue) => queue.push(self.key, Item::Record(record)).map_err(|error| error.to_io()),
             Backing::Memory { .. } => Ok(()),
         }
-    }
-
-    /// A handle that, for a log in memory, calls `call` with each entry that it has appended.
-    pub(in crate::raft) fn on_append(
-        mut self,
-        call: impl Fn(&Entry) -> io::Result<()> + Send + Sync + 'static,
-    ) -> Self {
-        if let Backing::Memory { on_append, .. } = &mut self.backing {
-            *on_append = Some(Arc::new(call));
-        }
-        self
     }
 
     fn append_in_memory(&self, entry: Entry, grown: &Notify) -> io::Result<()> {
@@ -387,11 +373,10 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     {
         let queue = match &self.backing {
             Backing::Disk(queue) => queue,
-            Backing::Memory { grown, on_append } => {
+            Backing::Memory { grown } => {
                 for entry in entries {
-                    self.append_in_memory(entry.clone(), grown)?;
                     self.traced.note_append(&entry, |trace| trace.note_stored());
-                    on_append.iter().try_for_each(|call| call(&entry))?;
+                    self.append_in_memory(entry, grown)?;
                 }
                 callback.io_completed(Ok(()));
                 return Ok(());

@@ -52,6 +52,12 @@ impl WriteTrace {
         note(&self.stored);
     }
 
+    /// On the direct path (`raft/group/open_entry.rs`), a write waits for neither a disk nor peers.
+    pub(in crate::raft) fn note_direct(&self) {
+        let now = Boottime::now();
+        [&self.proposed, &self.stored, &self.committed].into_iter().for_each(|time| _ = time.get_or_init(|| now));
+    }
+
     pub(in crate::raft) fn note_applied(&self) {
         note(&self.applied);
     }
@@ -65,8 +71,7 @@ impl WriteTrace {
         let (proposed, applied) = (*self.proposed.get()?, *self.applied.get()?);
         let before_apply = |time: &OnceLock<Boottime>| time.get().copied().filter(|time| *time <= applied);
         let stored = before_apply(&self.stored);
-        // A sole member in memory applies an entry before openraft reports the commit (`state_machine/ahead.rs`).
-        let committed = before_apply(&self.committed).or(stored)?;
+        let committed = before_apply(&self.committed)?;
         // The followers may form a quorum before the leader's own disk has the entry.
         let stored = stored.map_or(committed, |stored| stored.min(committed));
         let ends = [received, proposed, stored, committed, applied, replied];
@@ -134,7 +139,6 @@ mod tests {
             ("the usual order", Some(30), Some(60), Some(90), Some([10, 20, 30, 30, 10])),
             ("the followers were faster", Some(70), Some(60), Some(90), Some([10, 50, 0, 30, 10])),
             ("the own disk hangs", None, Some(60), Some(90), Some([10, 50, 0, 30, 10])),
-            ("applied ahead", Some(30), Some(95), Some(90), Some([10, 20, 0, 60, 10])),
             ("never applied", Some(30), Some(60), None, None),
         ] {
             let trace = WriteTrace {

@@ -49,21 +49,39 @@ const REPLY_BYTES_PER_STORED_BYTE: usize = 4;
 /// The most work that the entry may take beyond what its size suggests, in ops.
 pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(_) if state.keyspace.has_much_garbage() => usize::MAX,
-        EntryPayload::Normal(batch) => {
-            let Ok((header, ops)) = batch::decode(batch) else { return 0 };
-            // Even a look at each op of a huge transaction would hold up heartbeats.
-            if header.count > USUAL_OPS_MAX {
-                return usize::MAX;
-            }
-            match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {
-                // Looking up the keys of such an entry would itself take long.
-                many if many > APPLIED_AT_ONCE => many,
-                few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
-            }
-        }
+        EntryPayload::Normal(batch) => extra_ops_of_batch(state, batch),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
+}
+
+pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
+    let Ok((header, ops)) = batch::decode(batch) else { return 0 };
+    // Even a look at each op of a huge transaction would hold up heartbeats.
+    if state.keyspace.has_much_garbage() || header.count > USUAL_OPS_MAX {
+        return usize::MAX;
+    }
+    match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {
+        // Looking up the keys of such an entry would itself take long.
+        many if many > APPLIED_AT_ONCE => many,
+        few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
+    }
+}
+
+/// Where a batch that is applied directly will lie in its entry; see `direct.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::raft) struct EntryPlace {
+    pub log_id: LogId,
+    /// The entry's sequence number. The batch's own number only identifies its pending chunks.
+    pub seq: u64,
+    pub first_op: u32,
+}
+
+/// Applies a batch of this leader as a part of an entry. The entry counts as applied from its first part on.
+pub(super) fn apply_part(state: &GroupState, place: EntryPlace, batch: &Batch) -> io::Result<()> {
+    state.progress.begin(place.log_id);
+    apply_batch(state, place.log_id, batch, Some(place))?;
+    state.update_applied(|applied| applied.log_id = Some(place.log_id));
+    Ok(())
 }
 
 /// Applies an entry, and returns the work that it took, measured in ops.
@@ -82,13 +100,13 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
                 Some(marks) if marks.wants(entry.log_id.index, batch.0.len()) => {
                     apply_under_mark(state, marks, entry.log_id, batch)?
                 }
-                Some(_) | None => apply_batch(state, entry.log_id, batch)?,
+                Some(_) | None => apply_batch(state, entry.log_id, batch, None)?,
             };
             ops = count as usize + batch.0.len() / BYTES_PER_OP;
         }
     }
     #[cfg(test)]
-    witness(state, entry);
+    state.witness(entry.log_id, if let EntryPayload::Normal(batch) = &entry.payload { Some(batch) } else { None });
     let mut new_leader = false;
     state.update_applied(|applied| {
         new_leader = applied.log_id.map(|log_id| log_id.leader_id) != Some(leader);
@@ -100,33 +118,19 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
     Ok(ops)
 }
 
-#[cfg(test)]
-fn witness(state: &GroupState, entry: &Entry) {
-    let crc32 = match &entry.payload {
-        EntryPayload::Normal(batch) => crc32fast::hash(&batch.0),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    };
-    let stamp = state.stamp();
-    state.witnessed.lock().push(crate::raft::state_machine::group_state::Witnessed {
-        log_id: entry.log_id,
-        crc32,
-        stamp,
-    });
-}
-
 /// Like [`apply_batch`], and leaves a mark for the next start if the process dies meanwhile.
 #[cold]
 fn apply_under_mark(state: &GroupState, marks: &ReplicaMarks, log_id: LogId, batch: &Batch) -> io::Result<u32> {
     let (header, _) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
     let marked = marks.begin(log_id.index, header.stamp);
-    let count = apply_batch(state, log_id, batch)?;
+    let count = apply_batch(state, log_id, batch, None)?;
     let committed_index = state.heard_commit.lock().map_or(0, |committed| committed.index);
     marked.end(committed_index);
     Ok(count)
 }
 
-/// Applies a batch, and returns the number of its ops.
-fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u32> {
+/// Applies a batch, which is a whole entry unless it has a `place`, and returns the number of its ops.
+fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<EntryPlace>) -> io::Result<u32> {
     let (header, body) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
     if header.kind == BatchKind::Meta {
         return Err(corrupt(log_id, &"a meta op in a data group's log"));
@@ -141,8 +145,9 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         None
     };
     let mut isolation = (header.kind == BatchKind::Isolated).then(|| state.keyspace.isolate(op::key_slots_of(&body)));
-    let mut entry_run =
-        EntryRun::new(state, log_id.index, EntryFacts { stamp, seq: header.seq, level: header.level }, body);
+    let (seq, first_op) = place.map_or((header.seq, 0), |place| (place.seq, place.first_op));
+    let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level }, body);
+    (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
     entry_run.is_own = own.is_some();
     entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
     match own {

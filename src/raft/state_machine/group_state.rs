@@ -20,6 +20,7 @@ use crate::raft::log::ReplicaMarks;
 use crate::raft::outcomes::{Fences, OutcomeTable};
 use crate::raft::proposal::{Pending, Waiters, Watches};
 use crate::raft::snapshot::SnapshotThreshold;
+use crate::raft::state_machine::direct::DirectPath;
 use crate::raft::state_machine::following::FollowState;
 use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
@@ -64,8 +65,7 @@ pub struct GroupState {
     /// The feature level that entries are written with, which the whole node shares.
     pub level: Arc<AtomicU16>,
     applied: Mutex<Applied>,
-    /// How many of the applied entries openraft has yet to hand over; see `ahead.rs`.
-    pub(super) ahead_count: AtomicU64,
+    pub(crate) direct: DirectPath,
     slots: Mutex<SlotTable>,
     /// The number of slots that wait for a move's outcome.
     unsettled: AtomicUsize,
@@ -148,7 +148,7 @@ impl GroupState {
             found_term: 0,
             level: Arc::new(AtomicU16::new(FIRST_LEVEL)),
             applied: Mutex::default(),
-            ahead_count: AtomicU64::new(0),
+            direct: DirectPath::default(),
             slots: Mutex::default(),
             unsettled: AtomicUsize::new(0),
             slot_changes: AtomicU64::new(0),
@@ -253,13 +253,20 @@ impl GroupState {
         self.applied.lock().log_id
     }
 
-    /// Whether `entry` follows the last applied one in this replica's leadership, and the group has no other member.
-    /// § With all earlier entries applied, no change of members is under way.
-    pub(super) fn is_next_of_sole_member(&self, entry: LogId) -> bool {
+    /// The last applied entry, if the group was founded with this replica alone and has had no other membership.
+    pub(super) fn applied_by_sole_founder(&self) -> Option<LogId> {
         let applied = self.applied.lock();
-        applied.log_id.is_some_and(|last| last.leader_id == entry.leader_id && last.index + 1 == entry.index)
-            && entry.leader_id.node_id == self.replica.0
-            && applied.membership.nodes().map(|(replica, _)| *replica).eq([self.replica.0])
+        let is_first = applied.membership.log_id().is_some_and(|first| first.index == 0);
+        applied
+            .log_id
+            .filter(|_| is_first && applied.membership.nodes().map(|(replica, _)| *replica).eq([self.replica.0]))
+    }
+
+    /// Records a whole entry that has just been applied, for the simulation's invariants.
+    #[cfg(test)]
+    pub fn witness(&self, log_id: LogId, batch: Option<&crate::raft::types::Batch>) {
+        let crc32 = batch.map_or(0, |batch| crc32fast::hash(&batch.0));
+        self.witnessed.lock().push(Witnessed { log_id, crc32, stamp: self.stamp() });
     }
 
     pub fn is_founded(&self) -> bool {

@@ -97,7 +97,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     {
         let (mut entries, mut applied) = (Committed::new(self.log.clone(), stubs), 0);
         while let Some((entry, responder)) = entries.next().await? {
-            if self.state.take_ahead() {
+            if self.state.take_ahead(&entry) {
                 responder.into_iter().for_each(|responder| responder.send(()));
                 continue;
             }

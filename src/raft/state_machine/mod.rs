@@ -2,8 +2,8 @@
 //!
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
-//! `snapshot` saves and loads all of this state; `live_snapshot` does so without files. `ahead` applies a lone
-//! replica's entries before openraft asks for it. `catch_up` keeps replicas that are behind within the memory limit.
+//! `snapshot` saves and loads all of this state; `live_snapshot` does so without files. `direct` applies a lone
+//! replica's ops before they are logged. `catch_up` keeps replicas that are behind within the memory limit.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
 //!
 //! Three choices here are not obvious:
@@ -15,9 +15,9 @@
 //! * A slot's adoption checks the count and checksum of the pages, not of the keys, because a replay can meet buckets
 //!   that a snapshot has at a later position. The source's leader compares the keys before it commits.
 
-mod ahead;
 mod apply;
 mod catch_up;
+mod direct;
 mod following;
 mod group_op;
 mod group_state;
@@ -30,6 +30,7 @@ mod probe;
 mod slots;
 mod snapshot;
 
+pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
 pub use catch_up::{CatchUp, GrowthGate};
 pub(crate) use following::{FollowOp, FollowSource, FollowState, ResumePoint};
