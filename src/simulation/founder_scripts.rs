@@ -1,5 +1,6 @@
 //! Scripts of clusters that lose a node as they are founded.
 
+use crate::cluster::GroupId;
 use crate::simulation::invariants::Seen;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::others;
@@ -21,10 +22,16 @@ fn lose_founder(world: &mut World) -> Result<(), String> {
     if !world.idle_until(FOUNDING_MS_MAX, run)? {
         return Err("the nodes do not form a cluster".to_owned());
     }
-    let ms = world.chance.below(CREATION_MS);
-    world.idle(ms)?;
+    // A random moment hardly ever falls between a founder's election and its first append.
+    if world.chance.below(2) == 0 {
+        world.idle_until(CREATION_MS, |world| elected_founder(world).is_some())?;
+    } else {
+        let ms = world.chance.below(CREATION_MS);
+        world.idle(ms)?;
+    }
     // § Not the first, which alone may create the meta group.
-    let victim = 1 + world.chance.below(world.machines.len() as u64 - 1) as usize;
+    let drawn = 1 + world.chance.below(world.machines.len() as u64 - 1) as usize;
+    let victim = elected_founder(world).unwrap_or(drawn);
     match world.chance.below(4) {
         0 => {
             world.wipe(victim);
@@ -53,6 +60,19 @@ fn lose_founder(world: &mut World) -> Result<(), String> {
     world.resume(victim);
     world.start(victim);
     world.until_well()
+}
+
+/// A node other than the first that has created a group in which all other nodes have voted, but have no entry yet.
+fn elected_founder(world: &World) -> Option<usize> {
+    let all = world.seen();
+    let has_only_voted = |seen: &Seen, group: GroupId| {
+        seen.groups.iter().any(|here| here.id() == group && here.term() > 0 && here.log_bytes() == 0)
+    };
+    let is_elected = |founder: &Seen| {
+        let mut created = founder.groups.iter().filter(|group| group.log_bytes() > 0);
+        created.any(|group| all.iter().all(|seen| seen.node == founder.node || has_only_voted(seen, group.id())))
+    };
+    all.iter().find(|seen| seen.node != 0 && is_elected(seen)).map(|seen| seen.node)
 }
 
 fn lead_all(world: &World, nodes: &[usize]) -> bool {

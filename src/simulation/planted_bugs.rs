@@ -127,7 +127,7 @@ const BUGS: &[Row] = &[
     row(Bug::SilentLeaderIsAwaited, SILENT_LEADER, 1, &[STILL_WAITING]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),
     row(Bug::LostInitializerStays, LOST_FOUNDER, 1, &[NOT_LED]),
-    row(Bug::VoterDoesNotBegin, LOST_FOUNDER, 22, &[NOT_LED]),
+    row(Bug::VoterDoesNotBegin, LOST_FOUNDER, 1, &[NOT_LED]),
     row(Bug::ServeBeforeCommitted, MOVE_CRASHES, 1, &[TWO_OWNERS]),
     row(Bug::UnfreezeUnasked, MOVE_CRASHES, 1, &[TWO_OWNERS, NOT_OVER, LOST]),
     row(Bug::FreezeStopsNothing, DRAWN, 1, &[TWO_OWNERS]),

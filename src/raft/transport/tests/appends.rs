@@ -104,6 +104,24 @@ async fn a_heartbeat_without_an_answer_ends_at_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_leader_takes_a_heartbeats_answer_that_it_finds_after_the_timeout() {
+    let nodes = connected_nodes(2).await;
+    let fake = FakeReplica::register(&nodes[1]);
+    fake.gate.forget_permits(Semaphore::MAX_PERMITS);
+    let mut factory = nodes[0].transport.network(GROUP, Arc::default(), watch::channel(0).1);
+    let mut network = factory.new_heartbeat_client(REPLICA.0, &Member { node: nodes[1].id }).await;
+    let heartbeat = futures_util::stream::iter([AppendRequest { entries: Vec::new(), ..append(1, 0) }]);
+    let timeout = Duration::from_millis(50);
+    let mut answers = network.stream_append(heartbeat, RPCOption::new(timeout)).await.unwrap();
+    assert!(futures_util::poll!(answers.next()).is_pending());
+    let sent = Instant::now();
+    fake.gate.add_permits(1);
+    let is_answered = || nodes[0].transport.peers()[0].requests_pending == 0;
+    until("the answer has come and the timeout is over", || is_answered() && sent.elapsed() > 2 * timeout).await;
+    assert_eq!(answers.next().await.unwrap().unwrap(), Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_of_the_log_is_completed_although_the_follower_is_stuck() {
     let nodes = connected_nodes(2).await;
     let fake = FakeReplica::register(&nodes[1]);
