@@ -44,6 +44,11 @@ const LATER_PART: u64 = 16;
 /// count as one byte of log towards the next snapshot, because they take about as long to replay.
 const COMPUTED_BYTES_PER_LOG_BYTE: u64 = 16;
 
+/// A replay holds a stub of about 70 bytes for each entry (`raft/log/committed.rs`). So a snapshot is also due after
+/// this many entries, however small, or after one entry for each `DATA_BYTES_PER_ENTRY` of a larger group.
+const REPLAYED_ENTRIES_MAX: u64 = 400_000;
+const DATA_BYTES_PER_ENTRY: u64 = 2048;
+
 /// The slots a group was founded with.
 pub type FoundingSlots = Arc<dyn Fn(GroupId) -> Vec<Slot> + Send + Sync>;
 
@@ -89,6 +94,12 @@ impl LogBounds {
         let steps = before.min(EARLIER_STEPS);
         let by_limit = self.log_bytes_max - self.log_bytes_max / EARLIER_PART * steps;
         by_limit.max(self.by_data_bytes.saturating_add(self.by_data_bytes / LATER_PART * steps))
+    }
+
+    /// How many entries the replica logs between two snapshots at most, staggered like `snapshot_at`.
+    fn entries_max(self, before: u64) -> u64 {
+        let count = REPLAYED_ENTRIES_MAX.max(self.data_bytes / DATA_BYTES_PER_ENTRY);
+        count + count / LATER_PART * before.min(EARLIER_STEPS)
     }
 
     /// Bytes of covered entries that are kept for followers that were briefly away. A follower that is further behind
@@ -221,7 +232,8 @@ impl Upkeep {
         }
         let replay_bytes =
             self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
-        let is_due = replay_bytes >= log_bytes_wanted || self.group.owes_snapshot();
+        let has_many_entries = applied.index.saturating_sub(index.unwrap_or(0)) >= bounds.entries_max(before as u64);
+        let is_due = replay_bytes >= log_bytes_wanted || has_many_entries || self.group.owes_snapshot();
         if index >= Some(applied.index) || !is_due || self.space.is_short() {
             return;
         }
@@ -299,6 +311,12 @@ mod tests {
         assert_eq!([0, 1, 2].map(|before| bounds_of(1600).snapshot_at(before)), [1600, 1700, 1800]);
         let largest = LogBounds { log_bytes_max: u64::MAX, ..bounds_of(0) };
         assert_eq!(largest.snapshot_at(u64::MAX), u64::MAX / 2 + 4, "never at nothing");
+    }
+
+    #[test]
+    fn the_entries_to_replay_are_limited_in_proportion_to_the_data() {
+        assert_eq!([0, 1, 9].map(|before| bounds_of(0).entries_max(before)), [400_000, 425_000, 500_000]);
+        assert_eq!(bounds_of(8 << 30).entries_max(0), 4 << 20);
     }
 
     #[test]
