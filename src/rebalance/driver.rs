@@ -164,8 +164,8 @@ async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
     let reachable = led.unheard.answering(&status, &replication.peers.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.replicas.node()) else { return true };
-    // § The scheduler uses the newest topology when it forgets a node without a vote, so an older topology must not
-    // give that node a vote.
+    // § The scheduler removes a node from the cluster once it is no meta voter, and goes by the newest topology. A plan
+    // from an older topology could make that node a voter again just before its removal.
     if desired.voters != desired_of_meta(&replication.replicas.newest_topology(), &status, &reachable).voters {
         return false;
     }

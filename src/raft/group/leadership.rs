@@ -55,7 +55,7 @@ pub struct LeadershipTask {
     pub current: Option<Arc<Leadership>>,
     pub last_sighting: Option<LeaderSighting>,
     pub clock_warned: Option<Instant>,
-    /// The leadership that waits for wall clocks, and since when.
+    /// A new leadership that waits to learn the other voters' wall clocks, and since when; see `knows_the_time`.
     pub waits_for_walls: Option<(LeaderId, Boottime)>,
     /// The last quorum ack whose lease is known to have run out.
     pub lapsed_ack: Option<Boottime>,

@@ -50,7 +50,8 @@ pub struct Hold {
     replica: ReplicaId,
 }
 
-/// Time for replication to resume after a snapshot. From then on, openraft itself keeps the entries it is sending.
+/// How long a hold lasts after its snapshot was sent. Replication resumes within that time, and openraft does not
+/// purge entries that it is sending.
 const HELD_AFTER: Duration = Duration::from_secs(5);
 
 impl Drop for Hold {

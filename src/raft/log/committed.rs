@@ -47,7 +47,8 @@ impl<S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin> Committed
     }
 }
 
-/// The entry as openraft gets it. Blank entries and memberships are small, and openraft looks into them.
+/// The entry as openraft gets it. Blank entries and memberships pass as they are, unless they must be read
+/// from disk.
 pub(super) fn stub(found: Found) -> Entry {
     match found {
         Found::Here(entry) if !matches!(entry.payload, EntryPayload::Normal(_)) => entry,
