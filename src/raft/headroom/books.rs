@@ -1,6 +1,6 @@
 //! The measurements of this node and its peers, and the leaders' claims. Hot path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ const MARGIN_PART: u64 = 4;
 /// When the memory beside the data has changed by this much, some of it may be freed within `SETTLING`.
 const UNSETTLED_BYTES: u64 = 8 << 20;
 const SETTLING: Duration = Duration::from_secs(2);
+/// A group's share while one of its nodes has not reported. Anything larger makes a claim, which asks that node first.
+const UNREPORTED_SHARE_BYTES_MAX: u64 = 32 << 20;
 
 /// The bytes that the leader of each group has claimed.
 pub(crate) type Claims = Vec<(GroupId, u64)>;
@@ -63,6 +65,8 @@ struct Books {
     own_claims: BTreeMap<GroupId, u64>,
     peer_claims: BTreeMap<NodeId, (Instant, Claims)>,
     peers: BTreeMap<NodeId, (Instant, Figures)>,
+    /// The groups for which all other nodes answered the last poll.
+    reported: BTreeSet<GroupId>,
 }
 
 /// Withdrawn when it is dropped. A group has at most one at a time.
@@ -130,7 +134,11 @@ impl Headroom {
     /// `local_bytes` is the current size of a group that has a replica here.
     pub fn room(&self, group: GroupId, local_bytes: impl Fn(GroupId) -> Option<u64>) -> Room {
         let books = self.books.lock();
-        let own = if books.own.limit_bytes > 0 { books.own.room(group, &local_bytes) } else { Room::UNLIMITED };
+        let mut own = if books.own.limit_bytes > 0 { books.own.room(group, &local_bytes) } else { Room::UNLIMITED };
+        // § A peer that has just started may be far smaller than this node, and the next periodic poll may be too late.
+        if books.own.limit_bytes > 0 && !books.reported.contains(&group) {
+            own.share_bytes = own.share_bytes.min(UNREPORTED_SHARE_BYTES_MAX);
+        }
         let holds_group = |peer: &&Figures| peer.limit_bytes > 0 && peer.groups.iter().any(|(held, _)| *held == group);
         let holders = books.peers.values().map(|(_, peer)| peer).filter(holds_group);
         holders.fold(own, |room, peer| room.with_peer(peer.room(group, &local_bytes)))
@@ -185,8 +193,16 @@ impl Headroom {
         self.books.lock().own_claims.iter().map(|(group, bytes)| (*group, *bytes)).collect()
     }
 
-    pub fn end_poll(&self, answers: impl IntoIterator<Item = (NodeId, Figures)>) {
-        self.books.lock().peers.extend(answers.into_iter().map(|(peer, figures)| (peer, (Instant::now(), figures))));
+    /// `expected` lists, for each local group, the peers that hold a replica of it.
+    pub fn end_poll(&self, answers: BTreeMap<NodeId, Figures>, expected: &BTreeMap<GroupId, Vec<NodeId>>) {
+        let has_reported = |peer: &NodeId, group: GroupId| {
+            answers.get(peer).is_some_and(|figures| figures.groups.iter().any(|(held, _)| *held == group))
+        };
+        let reported = expected.iter().filter(|(group, peers)| peers.iter().all(|peer| has_reported(peer, **group)));
+        let mut books = self.books.lock();
+        books.reported = reported.map(|(group, _)| *group).collect();
+        books.peers.extend(answers.into_iter().map(|(peer, figures)| (peer, (Instant::now(), figures))));
+        drop(books);
         self.polls.send_modify(|(_, ended)| *ended += 1);
     }
 
@@ -238,6 +254,10 @@ mod tests {
         Figures::new(516 * MB, resident_mb * MB, GROUPS.map(|group| (group, 100 * MB)).into())
     }
 
+    fn shared_with_peer() -> BTreeMap<GroupId, Vec<NodeId>> {
+        GROUPS.map(|group| (group, vec![PEER])).into()
+    }
+
     fn free_mb(headroom: &Headroom, grown_mb: u64) -> u64 {
         headroom.room(GROUPS[0], |_| Some((100 + grown_mb) * MB)).free_bytes().div_ceil(MB)
     }
@@ -248,11 +268,24 @@ mod tests {
         assert_eq!(headroom.room(GROUPS[0], |_| None), Room::UNLIMITED);
         headroom.measure(node(250));
         assert_eq!((free_mb(&headroom, 0), free_mb(&headroom, 20)), (250, 210));
-        headroom.end_poll([(PEER, node(400))]);
+        headroom.end_poll([(PEER, node(400))].into(), &shared_with_peer());
         assert_eq!(free_mb(&headroom, 0), 100);
         tokio::time::advance(AGE_MAX).await;
         headroom.measure(node(250));
         assert_eq!(free_mb(&headroom, 0), 250);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_write_needs_a_claim_while_a_peer_has_not_reported_its_group() {
+        let headroom = Headroom::default();
+        let needs_claim = || !headroom.room(GROUPS[0], |_| None).is_within_share(Peak::keeping(40 * MB));
+        headroom.measure(node(250));
+        assert!(needs_claim(), "before the first poll");
+        let starting = Figures::new(516 * MB, 10 * MB, Vec::new());
+        for (answer, is_needed) in [(Some(starting), true), (Some(node(250)), false), (None, true)] {
+            headroom.end_poll(answer.iter().map(|figures| (PEER, figures.clone())).collect(), &shared_with_peer());
+            assert_eq!(needs_claim(), is_needed, "{answer:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,12 +1,13 @@
 //! Measures this node's memory, and asks the peers for theirs; see `raft/headroom/`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::clock::until_tick;
-use crate::cluster::NodeId;
+use crate::cluster::{GroupId, NodeId};
 use crate::raft::{Ask, Claims, Figures};
 use crate::replication::replicas::MEASURE_INTERVAL;
 use crate::replication::reports::handle::Reports;
@@ -59,15 +60,19 @@ async fn poll(reports: &Reports) {
     let (topology, own, headroom) =
         (reports.replicas.topology(), reports.replicas.node(), &reports.replicas.accounts().headroom);
     let body = &postcard::to_stdvec(&(own, headroom.begin_poll())).expect("numbers encode");
-    let is_asked = |peer: &NodeId| {
-        *peer != own
-            && reports.peers.transport().carries(*peer, LEVEL)
-            && topology.replicas_on(*peer).any(|(group, _)| reports.replicas.group(group).is_some())
-    };
+    let mut expected: BTreeMap<GroupId, Vec<NodeId>> =
+        reports.replicas.running().keys().map(|group| (*group, Vec::new())).collect();
+    for peer in topology.nodes().keys().filter(|peer| **peer != own) {
+        for (group, _) in topology.replicas_on(*peer) {
+            expected.entry(group).and_modify(|peers| peers.push(*peer));
+        }
+    }
+    let asked: BTreeSet<NodeId> =
+        expected.values().flatten().copied().filter(|peer| reports.peers.transport().carries(*peer, LEVEL)).collect();
     let ask = |peer| async move {
         let answer = reports.peers.ask(peer, Ask::Headroom, body, ANSWER_WAIT_MAX).await.ok()?;
         Some((peer, postcard::from_bytes::<Option<Figures>>(&answer).ok()??))
     };
-    let answers = join_all(topology.nodes().keys().copied().filter(is_asked).map(ask)).await;
-    headroom.end_poll(answers.into_iter().flatten());
+    let answers = join_all(asked.into_iter().map(ask)).await;
+    headroom.end_poll(answers.into_iter().flatten().collect(), &expected);
 }
