@@ -258,6 +258,7 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     let halt = match (&step, group) {
         (Step::AddLearner(..), GroupId::META) => "meta-learner",
         (Step::AddLearner(..), _) => "learner",
+        (Step::ChangeVoters(_), GroupId::META) => "meta-voters",
         (_, GroupId::META) => "meta-members",
         (_, _) => "voters",
     };

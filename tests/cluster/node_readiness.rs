@@ -68,7 +68,7 @@ fn a_node_that_has_lost_its_directory_is_not_ready_until_it_votes_in_every_group
         node.start();
     }
     cluster.nodes.iter().for_each(wait_ready);
-    for (index, step, group) in [(0, "voters", 1), (1, "meta-members", 0)] {
+    for (index, step, group) in [(0, "voters", 1), (1, "meta-voters", 0)] {
         std::fs::write(halts.join(step), "").unwrap();
         let node = &mut cluster.nodes[index];
         node.kill();
