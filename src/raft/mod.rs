@@ -40,6 +40,7 @@ mod snapshot;
 mod state_machine;
 mod transport;
 mod types;
+mod watch;
 
 pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;

@@ -1,4 +1,5 @@
-//! The tokio runtime as openraft sees it. Its random numbers, which set the election timeouts, come from `random.rs`.
+//! The tokio runtime as openraft sees it. Its random numbers, which set the election timeouts, come from `random.rs`,
+//! and its watch channel from `watch.rs`.
 
 use std::future::Future;
 use std::time::Duration;
@@ -21,7 +22,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Watch = crate::raft::watch::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

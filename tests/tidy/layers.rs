@@ -48,6 +48,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
         &[
             "failpoints",
             "blocking",
+            "watch",
             "runtime",
             "types",
             "level",
