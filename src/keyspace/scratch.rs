@@ -164,12 +164,12 @@ impl Scratch {
     /// Adds the hits and misses so far to those of `source`.
     pub(crate) fn pass_on_lookups(&self, source: &Keyspace) {
         let (hits, misses) = self.take_lookups();
-        source.context.hits.fetch_add(hits, Relaxed);
-        source.context.misses.fetch_add(misses, Relaxed);
+        source.context.lookups.own().hits.fetch_add(hits, Relaxed);
+        source.context.lookups.own().misses.fetch_add(misses, Relaxed);
     }
 
     pub(crate) fn take_lookups(&self) -> (u64, u64) {
-        (self.keyspace.context.hits.swap(0, Relaxed), self.keyspace.context.misses.swap(0, Relaxed))
+        self.keyspace.context.lookups.take()
     }
 
     fn is_whole(&self, key_slot: KeySlot) -> bool {

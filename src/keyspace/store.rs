@@ -305,14 +305,18 @@ impl Keyspace {
 
     /// Reads that found their key and reads that did not, since the process started.
     pub fn lookups(&self) -> (u64, u64) {
-        (self.context.hits.load(Relaxed), self.context.misses.load(Relaxed))
+        self.context.lookups.total()
     }
 
-    /// Takes back the hits and misses since [`Self::lookups`] returned `before`, for reads that another node counts.
+    /// The part of [`Self::lookups`] that this thread has counted.
+    pub(crate) fn own_lookups(&self) -> (u64, u64) {
+        self.context.lookups.own().read()
+    }
+
+    /// Takes back the lookups since [`Self::own_lookups`] returned `before`, for reads that another node counts.
     pub(crate) fn uncount_lookups(&self, before: (u64, u64)) {
-        if self.lookups() != before {
-            self.context.hits.store(before.0, Relaxed);
-            self.context.misses.store(before.1, Relaxed);
+        if self.own_lookups() != before {
+            self.context.lookups.own().set(before);
         }
     }
 

@@ -75,7 +75,16 @@ pub enum Dispatch {
     CrossProtocol,
 }
 
-pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Option<Paused>) -> Dispatch {
+/// A handle to a group that an earlier request no longer needs; see `Routes::route_reusing`.
+pub type Spare = Option<Arc<Group>>;
+
+pub fn dispatch(
+    args: &Args<'_>,
+    shared: &Shared,
+    session: &Session,
+    paused: Option<Paused>,
+    spare: &mut Spare,
+) -> Dispatch {
     let row = match command::table::resolve(args) {
         Ok(row) => row,
         Err(_) if is_named(args, &[b"post", b"host:"]) => return Dispatch::CrossProtocol,
@@ -103,7 +112,7 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
     {
         return hold_back(row, args, shared, session);
     }
-    dispatch_row(row, args, shared, session)
+    dispatch_row(row, args, shared, session, spare)
 }
 
 /// What clients send to set up a connection. § Nothing that is stored, because a load that fails is discarded.
@@ -135,15 +144,17 @@ fn dispatch_in_transaction(
     }
 }
 
-fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
+fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session, spare: &mut Spare) -> Dispatch {
     match row.run {
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
-        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => match dispatch_keyed(row, args, shared, session) {
-            Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, &error) => {
-                Dispatch::Split(row)
+        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
+            match dispatch_keyed(row, args, shared, session, spare) {
+                Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, &error) => {
+                    Dispatch::Split(row)
+                }
+                dispatch => dispatch,
             }
-            dispatch => dispatch,
-        },
+        }
         Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
             match route_shard_command(row, command, args, shared, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
@@ -170,7 +181,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
 /// As in Redis, only a command that would run here waits for the pause to end. A redirect or a refusal is sent at once.
 #[cold]
 fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
-    let outcome = dispatch_row(row, args, shared, session);
+    let outcome = dispatch_row(row, args, shared, session, &mut None);
     let would_run = matches!(
         outcome,
         Dispatch::Inline { .. }
@@ -225,7 +236,13 @@ fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> boo
     flags.is_some_and(|flags| flags.no_writes)
 }
 
-pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
+pub fn dispatch_keyed(
+    row: &'static Row,
+    args: &Args<'_>,
+    shared: &Shared,
+    session: &Session,
+    spare: &mut Spare,
+) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
     if argument_bytes(args) > command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
@@ -234,7 +251,7 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, sessi
         Ok(target) => target,
         Err(error) => return refused(error),
     };
-    let dispatch = match shared.replication.routes.route(target.key_slot) {
+    let dispatch = match shared.replication.routes.route_reusing(target.key_slot, spare) {
         Route::Local(group) => match refusal_at(&group, target, args, shared) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),

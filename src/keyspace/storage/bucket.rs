@@ -19,6 +19,7 @@ use crate::keyspace::event::Event;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::memory::{Graveyard, Marks};
 use crate::keyspace::storage::body::Traits;
+use crate::keyspace::storage::lookup_counts::LookupCounts;
 use crate::keyspace::storage::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::storage::record::{Discarded, Record};
 use crate::keyspace::storage::rope::Patch;
@@ -38,9 +39,7 @@ pub struct Context {
     pub journal: Journal,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
-    /// Reads that found their key, and that did not.
-    pub hits: AtomicU64,
-    pub misses: AtomicU64,
+    pub lookups: LookupCounts,
     pub expired: AtomicU64,
     pub expired_fields: AtomicU64,
     pub evicted: AtomicU64,
@@ -115,8 +114,7 @@ impl Context {
             captures: Captures::default(),
             journal: Journal::default(),
             has_expiring_elements: AtomicBool::new(false),
-            hits: AtomicU64::new(0),
-            misses: AtomicU64::new(0),
+            lookups: LookupCounts::default(),
             expired: AtomicU64::new(0),
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
@@ -177,7 +175,7 @@ impl Bucket {
 
     pub fn get(&self, key: &[u8], time: Time) -> Lookup<'_> {
         let miss = || {
-            self.context.misses.fetch_add(1, Relaxed);
+            self.context.lookups.own().misses.fetch_add(1, Relaxed);
             Lookup::Miss
         };
         let Ok(index) = self.find(self.hash(key), key) else { return miss() };
@@ -187,7 +185,7 @@ impl Bucket {
             // Looked up again when the log has decided.
             Some(at) if at <= time.clock => Lookup::Due,
             Some(_) | None => {
-                self.context.hits.fetch_add(1, Relaxed);
+                self.context.lookups.own().hits.fetch_add(1, Relaxed);
                 Lookup::Hit(Entry::new(record, self))
             }
         }
@@ -221,7 +219,7 @@ impl Bucket {
     /// The same for a write that answers with the value: counted as a read.
     pub fn live_read(&mut self, key: &[u8], stamp: Timestamp) -> Option<Entry<'_>> {
         let found = self.find_live(self.hash(key), key, stamp);
-        let counter = if found.is_ok() { &self.context.hits } else { &self.context.misses };
+        let counter = if found.is_ok() { &self.context.lookups.own().hits } else { &self.context.lookups.own().misses };
         counter.fetch_add(1, Relaxed);
         if found.is_err() {
             self.notify(Event::KeyMiss, key);

@@ -5,6 +5,7 @@ mod body;
 mod bucket;
 mod bucket_collections;
 mod databases;
+mod lookup_counts;
 mod prefetch;
 mod record;
 mod rope;

@@ -88,6 +88,12 @@ impl Routes {
     }
 
     pub fn route(&self, key_slot: KeySlot) -> Route {
+        self.route_reusing(key_slot, &mut None)
+    }
+
+    /// Like [`Self::route`], but takes the handle in `spare` if that is the group's. All workers share the group's
+    /// reference count, so a pipeline should not change it for every command.
+    pub fn route_reusing(&self, key_slot: KeySlot, spare: &mut Option<Arc<Group>>) -> Route {
         let slot = key_slot.slot();
         let routes = self.table.load();
         let route = routes.route(key_slot);
@@ -95,7 +101,7 @@ impl Routes {
         if let cluster::Route::Local(group) = route
             && let Some(group) = groups.get(&group).filter(|group| group.keyspace().owns(slot))
         {
-            return Route::Local(group.clone());
+            return Route::Local(spare.take_if(|spare| Arc::ptr_eq(spare, group)).unwrap_or_else(|| group.clone()));
         }
         // § A group's own record of its slots may be ahead of this node's topology. A slot that has arrived is served,
         // and requests for an arriving slot wait. If they were redirected to the old owner, it would redirect them

@@ -79,12 +79,12 @@ impl RequestBatch {
 
     fn collect_forwarded(&mut self, pass: &Pass<'_>) {
         self.clear();
-        let mut has_write = false;
+        let (mut has_write, mut spare) = (false, None);
         for request in 0..pass.requests.len().min(STEP_COUNT_MAX) {
             let args = pass.requests.get(request, pass.bytes);
             let dispatch = match command::table::resolve(&args) {
                 Ok(row) if matches!(row.run, Run::Node(_) | Run::Container) => return,
-                Ok(row) => dispatch_keyed(row, &args, pass.shared, pass.session),
+                Ok(row) => dispatch_keyed(row, &args, pass.shared, pass.session, &mut spare),
                 // The origin runs a newer release.
                 Err(error) => Dispatch::Refused { row: None, error },
             };
@@ -102,7 +102,7 @@ impl RequestBatch {
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
-                    self.push_keyed(request, keyed, pass.shared, pass.session);
+                    spare = self.push_keyed(request, keyed, pass.shared, pass.session);
                 }
                 _ => return,
             }

@@ -19,7 +19,7 @@ use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
 use crate::server::batch::long_replies::LongReplies;
 use crate::server::client::{Cueing, ReplyLocation, Session};
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::Keyed;
+use crate::server::dispatch::{Keyed, Spare};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
@@ -183,18 +183,27 @@ impl RequestBatch {
         self.steps.push(Step { request, task, location: ReplyLocation::Pending });
     }
 
-    pub fn push_keyed(&mut self, request: usize, keyed: Keyed, shared: &Shared, session: &Session) {
+    /// Returns the request's handle to its group, if the batch has one already.
+    pub fn push_keyed(&mut self, request: usize, keyed: Keyed, shared: &Shared, session: &Session) -> Spare {
         let Keyed { target, group } = keyed;
-        let load = self.load_of(group, shared, session);
+        let (load, spare) = match self.open_load(&group) {
+            Some(load) => (load, Some(group)),
+            None => (self.add_load(group, shared, session), None),
+        };
         self.push(request, Task::Keyed { target, load });
+        spare
     }
 
     /// The open load of `group`, added if there is none.
     pub fn load_of(&mut self, group: Arc<Group>, shared: &Shared, session: &Session) -> usize {
-        let open = &self.loads[self.first_open_load..];
-        if let Some(load) = open.iter().position(|load| Arc::ptr_eq(&load.group, &group)) {
-            return self.first_open_load + load;
-        }
+        self.open_load(&group).unwrap_or_else(|| self.add_load(group, shared, session))
+    }
+
+    fn open_load(&self, group: &Arc<Group>) -> Option<usize> {
+        (self.first_open_load..self.loads.len()).find(|load| Arc::ptr_eq(&self.loads[*load].group, group))
+    }
+
+    fn add_load(&mut self, group: Arc<Group>, shared: &Shared, session: &Session) -> usize {
         let trust = match shared.config.read_mode {
             ReadMode::Lease => Trust::Lease,
             ReadMode::ReadIndex => Trust::NoLease,

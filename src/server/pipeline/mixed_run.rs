@@ -160,14 +160,16 @@ impl Pipeline<'_, '_> {
     /// `None` if the request ends the run ahead of itself.
     fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
         let args = self.requests.get(index, self.bytes);
-        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused()) {
+        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), &mut None) {
             Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
             _ if !may_mix => return None,
             // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
-            Dispatch::AtReplica(read) => match dispatch_keyed(read.target.row, &args, self.shared, self.session) {
-                forwarded @ Dispatch::Forwarded { .. } => forwarded,
-                _ => return None,
-            },
+            Dispatch::AtReplica(read) => {
+                match dispatch_keyed(read.target.row, &args, self.shared, self.session, &mut None) {
+                    forwarded @ Dispatch::Forwarded { .. } => forwarded,
+                    _ => return None,
+                }
+            }
             dispatched => dispatched,
         };
         match dispatched {

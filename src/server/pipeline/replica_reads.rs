@@ -15,17 +15,17 @@ use crate::protocol::Args;
 use crate::raft::{Group, Staleness};
 use crate::server::batch::{STEP_COUNT_MAX, Task};
 use crate::server::client::ReplyMode;
-use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
+use crate::server::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
 use crate::server::pipeline::request_pipeline::{Pipeline, Stop};
 use crate::server::state::Paused;
 
 impl Pipeline<'_, '_> {
     /// A read behind a forwarded request travels with it, which saves a round trip.
     #[inline]
-    pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>) -> Dispatch {
-        match dispatch(args, self.shared, self.session, paused) {
+    pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>, spare: &mut Spare) -> Dispatch {
+        match dispatch(args, self.shared, self.session, paused, spare) {
             Dispatch::AtReplica(read) if self.batch.has_forwarded => {
-                dispatch_keyed(read.target.row, args, self.shared, self.session)
+                dispatch_keyed(read.target.row, args, self.shared, self.session, spare)
             }
             other => other,
         }
@@ -65,7 +65,8 @@ impl Pipeline<'_, '_> {
         };
         let (paused, mut reads) = (self.shared.pause.paused(), Vec::new());
         for request in from..self.requests.len().min(from + count_max) {
-            let keyed = match dispatch(&self.requests.get(request, self.bytes), self.shared, self.session, paused) {
+            let args = self.requests.get(request, self.bytes);
+            let keyed = match dispatch(&args, self.shared, self.session, paused, &mut None) {
                 Dispatch::AtReplica(keyed) => keyed,
                 Dispatch::Keyed(keyed) if !reads.is_empty() && matches!(keyed.target.row.run, Run::Read(_)) => keyed,
                 _ => break,

@@ -157,10 +157,10 @@ impl Pipeline<'_, '_> {
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
         let end = self.end_of_batch(from, count_max);
-        let mut has_write = false;
+        let (mut has_write, mut spare) = (false, None);
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
-            let stop = match self.dispatch_in_batch(&args, paused) {
+            let stop = match self.dispatch_in_batch(&args, paused, &mut spare) {
                 // A delete ahead of it may make the room.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
@@ -183,7 +183,7 @@ impl Pipeline<'_, '_> {
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
-                    self.batch.push_keyed(request, keyed, self.shared, self.session);
+                    spare = self.batch.push_keyed(request, keyed, self.shared, self.session);
                     if is_costly {
                         return (Stop::Yield, request + 1 - from);
                     }

@@ -15,7 +15,7 @@ impl EntryRun<'_> {
     pub(super) fn apply_marked(&mut self, marker: Marker) -> Result<(), DecodeError> {
         let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
         self.apply_until(first_op)?;
-        let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.lookups());
+        let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.own_lookups());
         // § A write's bound does not include its reply, so a replica must not build more of it than it can keep.
         let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
         reply.reserve(count * USUAL_REPLY_BYTES);
