@@ -3,6 +3,7 @@
 //! Current-thread runtimes took about half the CPU per entry of one multi-thread runtime (better batches, no work
 //! stealing between the tasks of one group). A group's tasks live on one of them, connections are spread over all.
 
+use std::cell::Cell;
 use std::io;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -12,6 +13,10 @@ use tokio::sync::oneshot;
 
 /// Memory that a blocking thread allocated and another thread freed stays resident until the blocking thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static NUMBER: Cell<Option<usize>> = const { Cell::new(None) };
+}
 
 #[derive(Debug)]
 pub struct Workers {
@@ -28,6 +33,7 @@ impl Workers {
             workers.handles.push(runtime.handle().clone());
             let (stop, stopped) = oneshot::channel::<()>();
             let run = move || {
+                NUMBER.set(Some(index));
                 // Either a stop or a dropped sender ends the thread.
                 let _ = runtime.block_on(stopped);
                 runtime.shutdown_background();
@@ -50,4 +56,10 @@ impl Workers {
             let _ = thread.join();
         }
     }
+}
+
+/// The number of the worker that runs this code; `None` on any other thread.
+#[inline]
+pub(crate) fn current() -> Option<usize> {
+    NUMBER.get()
 }

@@ -149,6 +149,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
+        let peers = TransportConfig { workers: runtimes.clone(), ..peers };
         Transport::start(wire, peers, Arc::new(PeerInbox { hints, questions, connections, known: is_known }))?
     };
     let timers = timers(config);
@@ -289,5 +290,7 @@ pub(super) fn transport_config(
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,
         disk,
+        workers: Vec::new(),
+        side_links_max: super::open_files::side_links_max(config),
     }
 }

@@ -16,9 +16,7 @@ const OPEN_FILES_MAX: u64 = 1_000_000 + RESERVED;
 
 /// Lowers `maxclients` if need be; returns the most that it may be set to later.
 pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
-    // The Sentinel port admits `maxclients` connections of its own.
-    let port_count = 1 + u32::from(config.sentinel_port().is_some());
-    let most = clients_max(raise_open_files_limit(OPEN_FILES_MAX))?.div_ceil(port_count);
+    let most = clients_max(raise_open_files_limit(OPEN_FILES_MAX))?.div_ceil(port_count(config));
     if config.maxclients > most {
         tracing::warn!(
             asked_for = config.maxclients,
@@ -29,6 +27,17 @@ pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
         config.maxclients = most;
     }
     Ok(most)
+}
+
+/// How many side links to peers may be open: a quarter of the reserve, and what `maxclients` leaves unused.
+pub fn side_links_max(config: &Config) -> usize {
+    let for_clients = clients_max(raise_open_files_limit(OPEN_FILES_MAX)).unwrap_or(0);
+    (RESERVED / 4) as usize + for_clients.saturating_sub(config.maxclients.saturating_mul(port_count(config))) as usize
+}
+
+/// The Sentinel port admits `maxclients` connections of its own.
+fn port_count(config: &Config) -> u32 {
+    1 + u32::from(config.sentinel_port().is_some())
 }
 
 fn clients_max(limit: u64) -> Result<u32, NodeError> {

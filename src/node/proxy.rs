@@ -126,7 +126,8 @@ fn connect(
     let (level, tls) = (peers.level.clone(), formation.tls.clone());
     let transport = {
         let _on_worker = workers.handles()[0].enter();
-        Transport::start(Arc::new(tls.clone()), TransportConfig { listen: Vec::new(), ..peers }, Arc::new(inbox))?
+        let peers = TransportConfig { listen: Vec::new(), workers: workers.handles().to_vec(), ..peers };
+        Transport::start(Arc::new(tls.clone()), peers, Arc::new(inbox))?
     };
     let router = ProxyRouter::new(ProxyStart {
         node,

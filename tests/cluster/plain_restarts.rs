@@ -25,12 +25,13 @@ struct Bystanders {
 
 #[test]
 fn hand_overs_and_restarts_cost_plain_clients_nothing() {
-    hand_over_and_restart("1");
+    hand_over_and_restart(&["--groups", "1"]);
 }
 
 #[test]
 fn hand_overs_and_restarts_of_several_groups_cost_plain_clients_nothing() {
-    hand_over_and_restart("3");
+    // With several workers, entries and calls also travel on side links.
+    hand_over_and_restart(&["--groups", "3", "--threads", "4"]);
 }
 
 #[test]
@@ -40,7 +41,7 @@ fn a_killed_leader_costs_the_clients_of_other_nodes_nothing() {
 
 #[test]
 fn a_killed_leader_of_several_groups_in_memory_costs_the_clients_of_other_nodes_nothing() {
-    lose_leader(&["--groups", "3", "--storage", "memory"], Node::kill);
+    lose_leader(&["--groups", "3", "--storage", "memory", "--threads", "2"], Node::kill);
 }
 
 /// The leader is never resumed, so its links stay open and silent.
@@ -52,8 +53,8 @@ fn a_paused_leader_costs_the_clients_of_other_nodes_nothing() {
     });
 }
 
-fn hand_over_and_restart(groups: &str) {
-    let mut cluster = start(&[&["--groups", groups][..], &PATIENT].concat());
+fn hand_over_and_restart(flags: &[&str]) {
+    let mut cluster = start(&[flags, &PATIENT].concat());
     let bystanders: Vec<_> = survivors(&cluster).map(Bystanders::connect).collect();
 
     // A hand-over spares the old leader's own clients too.

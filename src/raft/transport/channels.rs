@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ pub struct Channel {
     inbox: mpsc::Receiver<Message>,
     /// The start of the message that is being joined, and its remaining pieces.
     joining: Option<Box<(Vec<u8>, VecDeque<Bytes>)>>,
+    is_pinned: bool,
 }
 
 /// § The reader joins the pieces, because the link's task also carries heartbeats and must make no long copy.
@@ -50,12 +52,15 @@ pub struct ChannelSender {
 
 /// The channels of one link.
 #[derive(Debug, Default)]
-pub struct Channels(Mutex<State>);
+pub struct Channels {
+    state: Mutex<State>,
+    /// Shared by a main link and its side links.
+    opened_count: Arc<AtomicU64>,
+}
 
 #[derive(Debug, Default)]
 struct State {
     inboxes: BTreeMap<ChannelId, Inbox>,
-    opened_count: u64,
     /// The peer is about to stop, or the link has ended, so nothing more is sent on channels that this node opens.
     is_peer_retired: bool,
     /// Signalled when the peer has confirmed this node's retirement.
@@ -74,25 +79,40 @@ struct Inbox {
 impl Channel {
     /// Opens a channel. `None` if the peer is stopping or the link has ended.
     pub(super) fn open(link: Arc<Link>) -> Option<Self> {
-        let mut state = link.channels.0.lock();
+        let mut state = link.channels.state.lock();
         if state.is_peer_retired {
             return None;
         }
-        state.opened_count += 1;
-        let id = ChannelId { is_opened_here: true, number: state.opened_count };
+        let number = link.channels.opened_count.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = ChannelId { is_opened_here: true, number };
         let inbox = state.add(id);
         link.send_on_channel(ChannelFrame::signal(id, Piece::Open));
         drop(state);
-        Some(Self { sender: ChannelSender { link, id }, inbox, joining: None })
+        Some(Self { sender: ChannelSender { link, id }, inbox, joining: None, is_pinned: false })
     }
 
     pub fn sender(&self) -> &ChannelSender {
         &self.sender
     }
 
-    /// The channel's number. Numbers ascend in the order in which a node opens its channels on one link.
+    /// The channel's number. Numbers ascend in the order in which a node opens its channels to one peer.
     pub(crate) fn number(&self) -> u64 {
         self.sender.id.number
+    }
+
+    /// The worker that runs the channel's link, if that is a side link.
+    pub(crate) fn worker(&self) -> Option<usize> {
+        self.sender.link.worker
+    }
+
+    /// Says that the other end holds state, so that a channel on another link cannot replace this one.
+    pub(crate) fn pin(&mut self) {
+        self.is_pinned = true;
+    }
+
+    /// The main link that the channel uses, if a channel on a side link may replace it.
+    pub(super) fn movable_from(&self) -> Option<&Arc<Link>> {
+        Some(&self.sender.link).filter(|link| link.worker.is_none() && !self.is_pinned)
     }
 
     /// Whether the peer's release knows this feature level.
@@ -128,7 +148,7 @@ impl Channel {
 impl Drop for Channel {
     fn drop(&mut self) {
         let ChannelSender { link, id } = &self.sender;
-        if link.channels.0.lock().inboxes.remove(id).is_some() {
+        if link.channels.state.lock().inboxes.remove(id).is_some() {
             link.send_on_channel(ChannelFrame::signal(*id, Piece::Close));
         }
     }
@@ -139,7 +159,7 @@ impl ChannelSender {
     pub fn send(&self, message: Bytes) -> bool {
         assert!(message.len() <= CHANNEL_BYTES_MAX, "the server layer bounds its messages");
         // Held while the message is queued, so that the confirmation of a retirement cannot overtake it.
-        let state = self.link.channels.0.lock();
+        let state = self.link.channels.state.lock();
         let is_open = state.inboxes.contains_key(&self.id) && !(self.id.is_opened_here && state.is_peer_retired);
         is_open && self.link.send_on_channel(ChannelFrame { channel: self.id, piece: Piece::Last, bytes: message })
     }
@@ -158,9 +178,14 @@ impl std::fmt::Debug for ChannelSender {
 }
 
 impl Channels {
+    /// The channels of a side link.
+    pub fn sibling(&self) -> Self {
+        Self { state: Mutex::default(), opened_count: Arc::clone(&self.opened_count) }
+    }
+
     /// Closes all channels. Called when the link has ended.
     pub fn close(&self) {
-        *self.0.lock() = State { is_peer_retired: true, ..State::default() };
+        *self.state.lock() = State { is_peer_retired: true, ..State::default() };
     }
 }
 
@@ -169,7 +194,7 @@ impl Link {
     /// everything that the peer sent on those channels has arrived, and the peer has received everything sent to it
     /// before this call.
     pub fn retire_channels(&self) -> oneshot::Receiver<()> {
-        let ((sender, receiver), mut state) = (oneshot::channel(), self.channels.0.lock());
+        let ((sender, receiver), mut state) = (oneshot::channel(), self.channels.state.lock());
         state.retiring =
             self.send_on_channel(ChannelFrame::signal(ChannelId::default(), Piece::Retire)).then_some(sender);
         receiver
@@ -177,7 +202,7 @@ impl Link {
 
     /// Handles a received frame. Returns the new channel if the frame opens one.
     pub fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
-        let (id, mut state) = (frame.channel, self.channels.0.lock());
+        let (id, mut state) = (frame.channel, self.channels.state.lock());
         let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
         match frame.piece {
             Piece::Open if id.is_opened_here || state.inboxes.contains_key(&id) => {
@@ -186,7 +211,7 @@ impl Link {
             Piece::Open if state.inboxes.len() >= CHANNEL_COUNT_MAX => drop(refuse()),
             Piece::Open => {
                 let sender = ChannelSender { link: self.clone(), id };
-                return Ok(Some(Channel { sender, inbox: state.add(id), joining: None }));
+                return Ok(Some(Channel { sender, inbox: state.add(id), joining: None, is_pinned: false }));
             }
             Piece::Last | Piece::More => {
                 // The local end of the channel may have been dropped meanwhile.

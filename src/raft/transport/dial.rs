@@ -118,7 +118,7 @@ fn may_pass(shared: &Shared, peer: &Peer, error: &LinkError) -> bool {
 }
 
 /// Connects, and exchanges the proofs of the cluster key. The peer takes no notice if the stream is then dropped.
-async fn open(shared: &Shared, peer: &Peer, target: &Target) -> Result<(Stream, Option<IpAddr>), LinkError> {
+pub(super) async fn open(shared: &Shared, peer: &Peer, target: &Target) -> Result<(Stream, Option<IpAddr>), LinkError> {
     let connect = || async {
         let connecting = shared.wire.connect_at(target.host.clone(), target.ip, target.port);
         tokio::time::timeout(DIAL_WAIT_MAX, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

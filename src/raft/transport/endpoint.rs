@@ -27,6 +27,7 @@ use super::messages::{MessageInbox, Records, encode_record};
 use super::network::GroupNetwork;
 use super::peer::{self, Dialler, Peer};
 use super::registry::{RaftPort, Registry, ReplicaPlace};
+use super::side_links;
 use super::tasks::Tasks;
 use super::throttle::Throttle;
 use super::whereabouts::Source;
@@ -74,6 +75,10 @@ pub struct TransportConfig {
     pub silent_max: Duration,
     /// The disk that holds the snapshots.
     pub disk: Arc<dyn Disk>,
+    /// The runtimes for side links, by worker number. If there are none, the current runtime is used.
+    pub workers: Vec<Handle>,
+    /// Limit on the side links to and from all peers, each of which takes a file descriptor.
+    pub side_links_max: usize,
 }
 
 /// A peer as CLUSTER LINKS shows it.
@@ -123,6 +128,8 @@ pub struct Shared {
     pub(super) wire: Arc<dyn Wire>,
     pub(super) tasks: Tasks,
     pub(super) runtime: Handle,
+    pub(super) workers: Vec<Handle>,
+    pub(super) side_link_places: Semaphore,
     pub(super) handshakes: Arc<Semaphore>,
     pub(super) hint: Mutex<Option<Bytes>>,
     pub(super) refusals: Mutex<Throttle>,
@@ -163,6 +170,8 @@ impl Transport {
             wire,
             tasks: Tasks::default(),
             runtime: Handle::current(),
+            workers: if config.workers.is_empty() { vec![Handle::current()] } else { config.workers },
+            side_link_places: Semaphore::new(config.side_links_max),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             hint: Mutex::default(),
             refusals: Mutex::default(),
@@ -385,7 +394,13 @@ impl Transport {
 
     /// `None` without a connection to `node`, or if that node is stopping or runs release 0.1.
     pub fn open_channel(&self, node: NodeId) -> Option<Channel> {
-        self.shared.link(node).filter(|link| link.carries(Kind::Channel.level())).and_then(Channel::open)
+        let main = self.shared.link(node).filter(|link| link.carries(Kind::Channel.level()))?;
+        side_links::of_this_worker(&self.shared, node, &main).and_then(Channel::open).or_else(|| Channel::open(main))
+    }
+
+    /// Whether this worker should replace its idle channel to `node`, because it has a link of its own by now.
+    pub(crate) fn has_better_link(&self, node: NodeId, channel: &Channel) -> bool {
+        channel.movable_from().is_some_and(|main| side_links::of_this_worker(&self.shared, node, main).is_some())
     }
 
     /// Waits for the next channel that a peer opens. Only one task may call this. Cancel-safe.
@@ -397,7 +412,8 @@ impl Transport {
     pub async fn retire_channels(&self) {
         let links: Vec<_> = self.shared.peers.read().values().filter_map(|peer| peer.link.load_full()).collect();
         let current = links.iter().filter(|link| link.carries(Kind::Channel.level()));
-        futures_util::future::join_all(current.map(|link| link.retire_channels())).await;
+        let all = current.flat_map(|main| main.sides.seal().into_iter().chain([Arc::clone(main)]));
+        futures_util::future::join_all(all.map(|link| link.retire_channels())).await;
     }
 
     /// Sends a request that the other node's `Receiver::ask` answers. A peer whose release does not know the kind
@@ -473,7 +489,11 @@ impl Shared {
         if *self.stop.borrow() {
             return None;
         }
-        Some(Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node)))))
+        Some(Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node, self.workers.len())))))
+    }
+
+    pub(super) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.peers.read().get(&node).cloned()
     }
 
     fn unlinked_peer(&self, node: NodeId) -> Option<Arc<Peer>> {

@@ -16,6 +16,9 @@
 //! Two nodes speak the highest version that both have, and refuse each other if there is none. What entries mean is
 //! settled separately, by the feature level (`raft/level.rs`).
 //!
+//! A hello of version 1 asks for a side link (`side_links.rs`), and has the dialler's worker in place of `oldest`. The
+//! acceptor answers with its hello and a verdict of three bytes, or closes the connection.
+//!
 //! § The hash of the test vector and the password check come from ahash, whose output differs between builds. Protocol
 //! 7 ignores both and compares passwords by the digest, a SipHash-1-3 under the cluster's secret. A peer of protocol 6
 //! refuses any hash but its own, although no message depends on it, so such a peer is sent its own values back.
@@ -35,12 +38,16 @@ pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 pub const PROTOCOL_VERSION: u16 = 9;
 /// From this protocol on, the node with the larger id dials too.
 pub const PROTOCOL_BOTH_DIAL: u16 = 9;
+/// From this protocol on, a node accepts side links.
+pub const PROTOCOL_SIDE_LINKS: u16 = 9;
 /// The protocol of release 0.1.
 pub const PROTOCOL_OLDEST: u16 = 6;
 const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");
 
 /// The version in a hello that only asks for the sender's registered address. The refusal's text is that address.
 const INQUIRY: u16 = 0;
+/// The version in a hello that asks for a side link.
+const SIDE_LINK: u16 = 1;
 const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
 /// What each side writes before its first frame in a simulated cluster, which has no key: hello and verdict.
@@ -80,6 +87,11 @@ impl Hello {
     /// The protocol that a connection between the two speaks.
     pub fn protocol_with(&self, other: &Self) -> u16 {
         self.version.min(other.version)
+    }
+
+    /// The dialler's worker, if this hello asks for a side link.
+    pub fn side_link_worker(&self) -> Option<usize> {
+        (self.version == SIDE_LINK).then_some(self.oldest.into())
     }
 
     /// Whether the two passwords differ. False if that is unknown because a peer of protocol 6 has a different ahash.
@@ -213,6 +225,30 @@ pub async fn dial(
     .await
 }
 
+/// The dialler's side of the handshake of a side link.
+pub async fn dial_side(stream: &mut impl Duplex, mine: &Hello, worker: u16, expected: NodeId) -> Result<(), LinkError> {
+    in_time(async {
+        let asking = Hello { version: SIDE_LINK, oldest: worker, ..mine.clone() };
+        stream.write_all(&asking.encode()).await?;
+        stream.flush().await?;
+        let mut theirs = read_hello(stream).await?;
+        if (theirs.cluster, theirs.node) != (mine.cluster, expected) {
+            return Err(LinkError::Refused(format!("node {expected} was dialled, node {} answered", theirs.node)));
+        }
+        read_verdict(stream, &asking, &mut theirs).await
+    })
+    .await
+}
+
+/// Completes the handshake of a side link, whose hello `accept` has returned.
+pub async fn accept_side(stream: &mut impl Duplex) -> Result<(), LinkError> {
+    in_time(async {
+        stream.write_all(&[0; 3]).await?;
+        Ok(stream.flush().await?)
+    })
+    .await
+}
+
 /// Asks the node at a peer port for its id, and for the peer address that it has registered for `node`. `None` if it
 /// does not answer or belongs to another cluster. `proof` is the cluster key and the node that should answer.
 pub async fn inquire(
@@ -259,6 +295,9 @@ pub async fn accept(
         if theirs.version == INQUIRY {
             write_verdict(stream, mine, &theirs, Some(&registered(theirs.node))).await?;
             return Err(LinkError::Inquiry);
+        }
+        if theirs.version == SIDE_LINK && theirs.cluster == mine.cluster {
+            return Ok(theirs);
         }
         let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
         write_verdict(stream, mine, &theirs, objection.as_deref()).await?;

@@ -24,6 +24,7 @@ use super::errors::{CallError, LinkError, Refusal};
 use super::frame::{Header, Kind};
 use super::handshake::protocol_of;
 use super::lanes::{Body, Lanes, Outgoing};
+use super::side_links::SideLinks;
 use super::stats::PeerStats;
 
 /// Slices per vectored write; the kernel's limit is 1024.
@@ -56,6 +57,10 @@ struct State {
 pub struct Link {
     /// The protocol version that the handshake settled on.
     pub protocol: u16,
+    /// The worker that runs a side link; `None` for a main link.
+    pub(super) worker: Option<usize>,
+    /// Empty in a side link.
+    pub(super) sides: SideLinks,
     /// Locked before `state` where both are needed.
     pub(super) channels: Channels,
     state: Mutex<State>,
@@ -71,9 +76,12 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(stats: Arc<PeerStats>, protocol: u16) -> Self {
+    /// A main link.
+    pub fn new(stats: Arc<PeerStats>, protocol: u16, worker_count: usize) -> Self {
         Self {
             protocol,
+            worker: None,
+            sides: SideLinks::new(worker_count, protocol),
             channels: Channels::default(),
             state: Mutex::default(),
             wake: Notify::new(),
@@ -83,6 +91,12 @@ impl Link {
             start: Instant::now(),
             stats,
         }
+    }
+
+    /// A side link of this main link.
+    pub(super) fn beside(&self, worker: usize) -> Self {
+        let channels = self.channels.sibling();
+        Self { worker: Some(worker), channels, ..Self::new(Arc::clone(&self.stats), self.protocol, 0) }
     }
 
     /// Whether the peer's release knows this feature level. § No message of a higher level is queued.
@@ -234,6 +248,7 @@ impl Link {
         drop(state);
         drop(pending);
         self.channels.close();
+        self.sides.seal().iter().for_each(|side| side.close(LinkError::Closed));
         self.closing.notify_one();
     }
 
@@ -270,10 +285,14 @@ impl Link {
         self.start.elapsed()
     }
 
-    /// Bytes and frames queued, and requests that wait for a reply.
+    /// Bytes and frames queued, and requests that wait for a reply, including those of the side links.
     pub fn load(&self) -> (usize, usize, usize) {
-        let state = self.state.lock();
-        (state.lanes.bytes(), state.lanes.frames(), state.pending.len())
+        let own = {
+            let state = self.state.lock();
+            (state.lanes.bytes(), state.lanes.frames(), state.pending.len())
+        };
+        let sides = self.sides.all().into_iter().map(|side| side.load());
+        sides.fold(own, |sum, side| (sum.0 + side.0, sum.1 + side.1, sum.2 + side.2))
     }
 
     /// Writes what is queued, for ever.
@@ -311,7 +330,9 @@ impl Link {
                 self.send(Header::of_node(Kind::Ping, 0), Body::default());
             }
             self.expire();
-            self.stats.set_queue_bytes(self.load().0);
+            if self.worker.is_none() {
+                self.stats.set_queue_bytes(self.load().0);
+            }
         }
     }
 

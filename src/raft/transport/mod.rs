@@ -1,4 +1,4 @@
-//! The peer transport of one node: one TCP connection per pair of nodes, carrying the frames of all groups.
+//! The peer transport of one node: one main connection per pair of nodes, carrying the frames of all groups.
 //!
 //! | File | Subject |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | `dial`, `whereabouts` | dialling a peer at its registered address, and where hints suggest |
 //! | `challenge`, `handshake` | a connection's first bytes: proofs of the cluster key, then identities |
 //! | `link` | one live connection: queue, pending requests, write loop, dead-peer detection |
+//! | `side_links` | further connections, for the entries and calls of busy workers |
 //! | `lanes` | the send queue: control overtakes bulk, groups take turns, large messages are fragmented |
 //! | `frame`, `codec` | the wire format of frames and of their bodies |
 //! | `inbound` | dispatching received frames to a replica or to the node layer |
@@ -50,6 +51,7 @@ mod peer;
 mod receive_snapshot;
 mod registry;
 mod send_snapshot;
+mod side_links;
 mod source;
 mod stats;
 mod tasks;

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Context;
 use std::time::Duration;
 
@@ -24,9 +25,10 @@ use super::endpoint::Shared;
 use super::errors::{CallError, Refusal};
 use super::frame::{Header, Kind};
 use super::lanes::Body;
+use super::link::Link;
 use super::registry::Registered;
 use super::source::Source;
-use super::{pace, send_snapshot};
+use super::{pace, send_snapshot, side_links};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::planted::{self, Bug};
@@ -86,6 +88,7 @@ impl GroupNetwork {
             append_kind,
             window: Arc::new(Semaphore::new(WINDOW_KIB as usize)),
             floor: self.floor.clone(),
+            uses_side_link: Arc::default(),
         }
     }
 }
@@ -105,6 +108,7 @@ pub struct PeerNetwork {
     /// that it is sending to a replica, however slow or stuck that replica is. So appends below the floor are made to
     /// fail, and openraft then purges and sends the snapshot instead.
     floor: watch::Receiver<u64>,
+    uses_side_link: Arc<AtomicBool>,
 }
 
 impl PeerNetwork {
@@ -170,7 +174,7 @@ impl PeerNetwork {
         let durable = self.acks.last_durable(self.target).and_then(|(to, index)| (to == leader).then_some(index));
         let last = request.entries.last().map(|entry| entry.log_id);
         let queued = place.and_then(|place| match self.shared.link_for(self.node, &request.entries) {
-            Some(link) => Ok((place, link.request_append(self.header(kind), body)?)),
+            Some(main) => Ok((place, self.choose_link(main, size_kib).request_append(self.header(kind), body)?)),
             None => Err(CallError::NotConnected),
         });
         async move {
@@ -198,6 +202,21 @@ impl PeerNetwork {
             }
             Ok(result.map_err(Into::into))
         }
+    }
+
+    /// The link for an append that has taken `size_kib` of the window.
+    ///
+    /// § A replica's appends stay on one link, or they would overtake each other. They move to a side link only when no
+    /// other append is in flight, and back only when that link has ended, which fails the appends on it.
+    fn choose_link(&self, main: Arc<Link>, size_kib: u32) -> Arc<Link> {
+        if self.append_kind == Kind::Heartbeat {
+            return main;
+        }
+        let may_move = || self.window.available_permits() == (WINDOW_KIB - size_kib) as usize;
+        let side = side_links::of_this_worker(&self.shared, self.node, &main)
+            .filter(|_| self.uses_side_link.load(Ordering::Relaxed) || may_move());
+        self.uses_side_link.store(side.is_some(), Ordering::Relaxed);
+        side.unwrap_or(main)
     }
 
     /// § The replica has lost entries that it acknowledged (`replication/members/rollback.rs`). Reporting the conflict

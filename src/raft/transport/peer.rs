@@ -14,6 +14,7 @@ use super::errors::LinkError;
 use super::handshake::{self, BuildHashes, Hello};
 use super::inbound::Inbound;
 use super::link::Link;
+use super::side_links;
 use super::stats::PeerStats;
 use super::whereabouts::{Source, Target, Whereabouts};
 use super::wire::{Listener, Stream};
@@ -23,6 +24,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Peer {
     pub node: NodeId,
+    worker_count: usize,
     pub stats: Arc<PeerStats>,
     pub whereabouts: watch::Sender<Whereabouts>,
     pub link: ArcSwapOption<Link>,
@@ -60,9 +62,11 @@ pub struct Connection {
 }
 
 impl Peer {
-    pub fn new(node: NodeId) -> Self {
+    /// `worker_count` is this node's.
+    pub fn new(node: NodeId, worker_count: usize) -> Self {
         Self {
             node,
+            worker_count,
             stats: Arc::new(PeerStats::new(node)),
             whereabouts: watch::Sender::default(),
             link: ArcSwapOption::empty(),
@@ -122,7 +126,7 @@ impl Peer {
         }
         let ip = ip.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified());
         self.whereabouts.send_modify(|known| known.proved = ip);
-        let link = Arc::new(Link::new(Arc::clone(&self.stats), mine.protocol_with(theirs)));
+        let link = Arc::new(Link::new(Arc::clone(&self.stats), mine.protocol_with(theirs), self.worker_count));
         // The newest connection wins, because the old one may be half dead without either side knowing.
         if let Some(old) = self.link.swap(Some(Arc::clone(&link))) {
             old.close(LinkError::Replaced);
@@ -148,19 +152,7 @@ impl Connection {
         }
         shared.receiver.connection_changed(peer.node, true);
 
-        let (mut read, mut write) = tokio::io::split(stream);
-        let inbound = Inbound::new(shared, peer, &link);
-        let ended = tokio::select! {
-            biased;
-            reason = link.closed() => Err(reason),
-            ended = link.watch_loop(shared.silent_max) => ended,
-            // Poll writes before reads, because a peer that never pauses could keep the read loop busy for ever. The
-            // write loop yields when the socket is full.
-            ended = link.write_loop(&mut write) => ended,
-            ended = inbound.read_loop(&mut read) => ended,
-        };
-        // Fail the pending requests. Later requests find the link closed.
-        link.close(LinkError::Closed);
+        let ended = carry(shared, peer, &link, stream).await;
         *peer.lost_at.lock() = Instant::now();
         let current = peer.link.compare_and_swap(&link, None);
         let was_current = current.as_ref().is_some_and(|current| Arc::ptr_eq(current, &link));
@@ -172,6 +164,24 @@ impl Connection {
             shared.receiver.connection_changed(peer.node, false);
         }
     }
+}
+
+/// Reads and writes the frames of a link until it ends, and closes it.
+pub async fn carry(shared: &Shared, peer: &Peer, link: &Arc<Link>, stream: Stream) -> Result<(), LinkError> {
+    let (mut read, mut write) = tokio::io::split(stream);
+    let inbound = Inbound::new(shared, peer, link);
+    let ended = tokio::select! {
+        biased;
+        reason = link.closed() => Err(reason),
+        ended = link.watch_loop(shared.silent_max) => ended,
+        // Poll writes before reads, because a peer that never pauses could keep the read loop busy for ever. The write
+        // loop yields when the socket is full.
+        ended = link.write_loop(&mut write) => ended,
+        ended = inbound.read_loop(&mut read) => ended,
+    };
+    // Fail the pending requests. Later requests find the link closed.
+    link.close(LinkError::Closed);
+    ended
 }
 
 /// Accepts connections until the node stops.
@@ -237,6 +247,9 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
     };
     drop(place);
     match greeted {
+        Ok(theirs) if let Some(worker) = theirs.side_link_worker() => {
+            side_links::accept(shared, theirs.node, worker, stream);
+        }
         Ok(theirs) => {
             let Some(peer) = shared.peer_or_new(theirs.node) else { return };
             let connection = peer.adopt(stream, Some(from.ip()), Dialler::Peer, &mine, &theirs);

@@ -1,7 +1,9 @@
 //! Where connections between nodes come from: TCP, TLS, or the simulated network of the tests.
 
+use std::any::Any;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -18,9 +20,9 @@ const LISTEN_BACKLOG: i32 = 256;
 /// Limit on the kernel's unsent bytes per connection. A control frame waits behind at most this plus one write.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
 
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + Any {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + Any> Duplex for S {}
 
 pub type Stream = Box<dyn Duplex>;
 
@@ -177,6 +179,24 @@ impl AsyncWrite for Incoming {
     fn is_write_vectored(&self) -> bool {
         true
     }
+}
+
+/// Makes the current runtime watch the socket of an accepted stream, in place of the runtime that accepted it.
+pub fn move_here(stream: &mut Stream) -> io::Result<()> {
+    let stream: &mut dyn Any = &mut **stream;
+    let socket = if stream.is::<TcpStream>() {
+        stream.downcast_mut::<TcpStream>()
+    } else {
+        match stream.downcast_mut::<Incoming>() {
+            Some(Incoming::Open(tls::Stream::Plain(socket))) => Some(socket),
+            Some(Incoming::Open(tls::Stream::Tls(secured))) => Some(secured.get_mut().0),
+            Some(Incoming::Handshaking(_) | Incoming::Failed) | None => None,
+        }
+    };
+    if let Some(socket) = socket {
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    }
+    Ok(())
 }
 
 fn tune(socket: &TcpStream) -> io::Result<()> {

@@ -135,6 +135,11 @@ impl Peers {
         self.transport.open_channel(node)
     }
 
+    /// See [`Transport::has_better_link`].
+    pub fn has_better_link(&self, node: NodeId, channel: &Channel) -> bool {
+        self.transport.has_better_link(node, channel)
+    }
+
     /// See [`Transport::accept_channel`].
     pub async fn accept_channel(&self) -> Channel {
         self.transport.accept_channel().await

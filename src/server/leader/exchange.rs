@@ -96,7 +96,11 @@ impl Exchange {
     }
 
     /// `None` if the call was not sent.
-    pub fn send(self, call: Call, commands: CallWriter, session: &Session) -> Option<Self> {
+    pub fn send(mut self, call: Call, commands: CallWriter, session: &Session) -> Option<Self> {
+        if matches!(call, Call::Watch) {
+            // § The watch lives in this channel's remote session.
+            self.line.channel.pin();
+        }
         self.line.channel.carries(call.level()).then_some(())?;
         let users_version = (self.purpose != Purpose::Status).then_some(session.users_version);
         let terms = self.line.channel.carries(TICKET_LEVEL).then(|| Terms { users_version, ticket: self.ticket() });

@@ -30,7 +30,10 @@ impl Line {
     /// Takes one of the session's channels to `node`, or opens one. § It takes the oldest, so that WATCH and EXEC reach
     /// the same remote session.
     pub fn take(node: NodeId, shared: &Shared, session: &mut Session) -> Option<Self> {
-        session.channels.retain(|(_, channel)| !channel.is_closed());
+        let peers = &shared.replication.peers;
+        session.channels.retain(|(other, channel)| {
+            !(channel.is_closed() || *other == node && peers.has_better_link(node, channel))
+        });
         let known = session.channels.iter().enumerate().filter(|(_, (other, _))| *other == node);
         match known.min_by_key(|(_, (_, channel))| channel.number()).map(|(at, _)| at) {
             Some(at) => Some(Self::new(node, session.channels.swap_remove(at).1, &session.client)),

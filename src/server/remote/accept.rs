@@ -7,20 +7,23 @@ use futures_util::FutureExt;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::raft::Channel;
 use crate::server::remote::session;
 use crate::server::state::Shared;
 
 /// How long each step of an orderly end may take. A peer that is paused never confirms anything.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Serves the clients of other nodes, on `runtimes` in turn, until `stop`.
+/// Serves the clients of other nodes, until `stop`. A session runs on the worker of its side link, and otherwise on
+/// `runtimes` in turn.
 ///
 /// § At the end every call that a reachable origin has sent gets its response before the links close. Otherwise a
 /// planned restart would leave writes with an unknown outcome.
 pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl Future<Output = ()>) {
-    let (replication, mut sessions, mut runtimes) = (&shared.replication, JoinSet::new(), runtimes.iter().cycle());
-    let mut start = |channel, sessions: &mut JoinSet<()>| {
-        sessions.spawn_on(session::serve(channel, shared.clone()), runtimes.next().expect("there is a worker"));
+    let (replication, mut sessions, mut turns) = (&shared.replication, JoinSet::new(), runtimes.iter().cycle());
+    let mut start = |channel: Channel, sessions: &mut JoinSet<()>| {
+        let runtime = channel.worker().and_then(|worker| runtimes.get(worker)).or_else(|| turns.next());
+        sessions.spawn_on(session::serve(channel, shared.clone()), runtime.expect("there is a worker"));
     };
     let mut retired = std::pin::pin!(async {
         stop.await;

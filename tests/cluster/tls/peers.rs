@@ -65,6 +65,18 @@ fn nodes_found_join_and_meet_over_tls() {
 }
 
 #[test]
+fn busy_workers_replicate_and_forward_over_tls_links_of_their_own() {
+    let site = Site::generate();
+    let cluster = site.start(2, &["--cluster-enabled", "no", "--threads", "2", "--log-level", "debug"]);
+    let mut clients = [0, 0, 1, 1].map(|index| site.connect(&cluster.nodes[index]));
+    for count in 1..=1000 {
+        assert_eq!(clients[count % 4].call(&["INCR", "n"]), count.to_string());
+    }
+    let has_side_link = |node: &Node| node.log().contains("accepted the link of a peer's worker");
+    assert!(cluster.nodes.iter().all(has_side_link), "{}", cluster.nodes[0].log());
+}
+
+#[test]
 fn a_node_with_a_foreign_certificate_cannot_join() {
     let (site, foreign) = (Site::generate(), Site::generate());
     foreign.trust(&[&foreign.authority, &site.authority]);

@@ -173,7 +173,7 @@ async fn a_node_without_space_takes_no_ops_but_heartbeats_votes_and_what_elects_
 async fn a_leader_that_has_others_in_place_of_applied_entries_is_not_followed() {
     let nodes = connected_nodes(2).await;
     let directory = tempfile::tempdir().unwrap();
-    let fake = FakeReplica { calls: Arc::default(), gate: Arc::new(Semaphore::new(100)) };
+    let fake = FakeReplica::with_permits(100);
     let (failed, mut failures) = mpsc::channel(1);
     let snapshots = ReplicaPlace { failed, ..place(directory.path()) };
     nodes[1].transport.register_port(GROUP, REPLICA, Arc::new(fake.clone()), snapshots);

@@ -27,11 +27,17 @@ pub(super) const REPLICA: ReplicaId = ReplicaId(11);
 pub(super) struct FakeReplica {
     pub(super) calls: Arc<Mutex<Vec<&'static str>>>,
     pub(super) gate: Arc<Semaphore>,
+    /// How many streams of appends were opened.
+    pub(super) stream_count: Arc<Mutex<usize>>,
 }
 
 impl FakeReplica {
+    pub(super) fn with_permits(count: usize) -> Self {
+        Self { calls: Arc::default(), gate: Arc::new(Semaphore::new(count)), stream_count: Arc::default() }
+    }
+
     pub(super) fn register(node: &Node) -> Self {
-        let fake = Self { calls: Arc::default(), gate: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)) };
+        let fake = Self::with_permits(Semaphore::MAX_PERMITS);
         node.transport.register_port(GROUP, REPLICA, Arc::new(fake.clone()), place(&std::env::temp_dir()));
         fake
     }
@@ -46,6 +52,7 @@ impl RaftPort for FakeReplica {
         &self,
         input: BoxStream<'static, AppendRequest>,
     ) -> BoxStream<'static, Result<AppendResult, Fatal<TypeConfig>>> {
+        *self.stream_count.lock() += 1;
         let fake = self.clone();
         input
             .map(move |request| {

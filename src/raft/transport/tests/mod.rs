@@ -7,5 +7,6 @@ mod groups;
 mod handshakes;
 mod links;
 mod nodes;
+mod side_links;
 mod snapshots;
 mod store;

@@ -58,6 +58,8 @@ pub(super) fn node_id(number: u8) -> NodeId {
 
 pub(super) fn config(number: u8) -> TransportConfig {
     TransportConfig {
+        workers: Vec::new(),
+        side_links_max: 1,
         listen: vec!["127.0.0.1:0".parse().unwrap()],
         node: node_id(number),
         cluster: ClusterId([7; 16]),

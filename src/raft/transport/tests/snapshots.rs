@@ -1,7 +1,5 @@
 //! Tests of receiving a snapshot that is damaged, incomplete or too large.
 
-use tokio::sync::Semaphore;
-
 use super::fakes::{FakeReplica, GROUP, REPLICA, client, vote};
 use super::nodes::*;
 use crate::raft::transport::codec::{SnapshotBegin, SnapshotChunk, SnapshotEnd};
@@ -13,7 +11,7 @@ use crate::raft::types::SnapshotMeta;
 async fn a_damaged_or_broken_off_snapshot_is_not_installed_and_leaves_no_file() {
     let nodes = connected_nodes(2).await;
     let directory = tempfile::tempdir().unwrap();
-    let fake = FakeReplica { calls: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
+    let fake = FakeReplica::with_permits(0);
     nodes[1].transport.register_port(GROUP, REPLICA, Arc::new(fake.clone()), place(directory.path()));
     let network = client(&nodes[0], &nodes[1], REPLICA.0).await;
     let call = |kind, body| {
@@ -56,7 +54,7 @@ async fn a_damaged_or_broken_off_snapshot_is_not_installed_and_leaves_no_file() 
 async fn a_snapshot_that_does_not_fit_is_refused_and_the_node_is_full_until_one_does() {
     let nodes = connected_nodes(2).await;
     let directory = tempfile::tempdir().unwrap();
-    let fake = FakeReplica { calls: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
+    let fake = FakeReplica::with_permits(0);
     let snapshots = place(directory.path());
     let space = snapshots.space.clone();
     nodes[1].transport.register_port(GROUP, REPLICA, Arc::new(fake), snapshots);
