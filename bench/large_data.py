@@ -1,0 +1,85 @@
+#!/usr/bin/env python3
+"""Loads many keys into one node, and restarts it: the time of each, and the slowest reply during the load.
+
+While twelve connections load the keys in pipelines, one more sends single SETs and another single GETs, about 500 a
+second each. Any further flags are passed to the node. It needs redis-cli.
+"""
+
+# mypy: allow-untyped-calls
+
+import argparse
+import os
+import socket
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from systems import System, cli, load_binary, run_load, start_kvorum, wait_for
+
+PROBE_PAUSE_SECONDS = 0.002
+RESTART_SECONDS_MAX = 600
+
+
+def slowest_reply_ms(port: int, request: bytes, stop: threading.Event) -> float:
+    """Repeats a request whose reply is one line."""
+    slowest = 0.0
+    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as replies:
+        while not stop.wait(PROBE_PAUSE_SECONDS):
+            began = time.monotonic()
+            connection.sendall(request)
+            reply = replies.readline()
+            slowest = max(slowest, time.monotonic() - began)
+            if reply not in (b"+OK\r\n", b"$-1\r\n"):
+                raise RuntimeError(f"{request!r} got {reply!r}")
+    return slowest * 1000
+
+
+def load_keys(system: System, key_count: int) -> None:
+    stop = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        probes = [pool.submit(slowest_reply_ms, system.port, r, stop) for r in (b"SET probe 1\r\n", b"GET absent\r\n")]
+        began = time.monotonic()
+        try:
+            run_load(system, {"fill": "yes", "keys": key_count, "clients": 12, "pipeline": 64}).check_returncode()
+        finally:
+            stop.set()
+        print(f"load: {time.monotonic() - began:.1f} s, {system.resident_bytes() / 1e6:,.0f} MB resident")
+    print(f"slowest reply: SET {probes[0].result():.0f} ms, GET {probes[1].result():.0f} ms")
+
+
+def measure(options: argparse.Namespace, flags: list[str], directory: str) -> None:
+    def start() -> System:
+        system: System = start_kvorum(options.kvorum, directory, options.port, flags, nodes=1)
+        return system
+
+    system = start()
+    load_keys(system, options.keys)
+    for cause in ("kill -9", "a stop"):
+        if cause == "kill -9":
+            system.processes[0].kill()
+        system.stop()
+        began = time.monotonic()
+        system = start()
+        wait_for(lambda: cli(options.port, "get", "probe").strip() == "1", "the restart", RESTART_SECONDS_MAX)
+        seconds = time.monotonic() - began
+        key_count = int(cli(options.port, "dbsize")) - 1
+        if key_count != options.keys:
+            raise RuntimeError(f"{key_count} keys after the restart")
+        print(f"from the start to the first GET, after {cause}: {seconds:.1f} s")
+    system.stop()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY", type=os.path.abspath)
+    parser.add_argument("--port", type=int, default=7690)
+    parser.add_argument("--keys", type=int, default=20_000_000, help="of 16 bytes, with values of 64")
+    options, flags = parser.parse_known_args()
+    load_binary()
+    with tempfile.TemporaryDirectory() as directory:
+        measure(options, flags, directory)
+
+
+if __name__ == "__main__":
+    main()
