@@ -39,6 +39,9 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The most segments deleted when a new one is started, since each deletion costs the writer a directory sync.
 const DELETED_AT_ONCE_MAX: usize = 8;
 
+/// Once this many segments are unneeded, they are deleted without waiting for a new segment.
+const SURPLUS_COUNT: usize = 3;
+
 /// The zeros that are written ahead of the batches at one time.
 static ZEROS: &[u8] = &[0; 1 << 20];
 /// Zeros are written ahead only after batches up to this size. With larger ones they would double the bytes written.
@@ -246,17 +249,21 @@ impl Segments {
         current.written + bytes + RESERVE_BYTES / 2 <= current.reserved
     }
 
-    /// When the disk is low or full, deletes unneeded segments at once. Normally they are deleted when the next segment
-    /// is started, which may never happen while writes are refused. § The records that make the segments unneeded are
-    /// synced first.
+    /// Deletes unneeded segments at once if there are many, or if the disk is low or full. Normally they are deleted when
+    /// the next segment is started, which may never happen on a quiet node or while writes are refused. § The records
+    /// that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
-        if (self.room.has_ended() || self.room.is_low())
-            && self.old.front().is_some_and(|oldest| !oldest.is_needed(marks))
-        {
+        let count_min = if self.room.has_ended() || self.room.is_low() { 1 } else { SURPLUS_COUNT };
+        if self.has_unneeded(count_min, marks) {
             self.sync()?;
             self.delete_old(marks)?;
         }
         Ok(())
+    }
+
+    /// Whether at least `count` segments can be deleted.
+    fn has_unneeded(&self, count: usize, marks: &Marks) -> bool {
+        self.old.iter().take(count).take_while(|segment| !segment.is_needed(marks)).count() == count
     }
 
     fn note_reserve(&self) {
@@ -404,13 +411,13 @@ impl Segments {
     }
 
     /// How long the writer may wait for work before `sync_in_turn` or `note_durable` has something to do.
-    pub fn patience(&self) -> Option<Duration> {
+    pub fn patience(&self, marks: &Marks) -> Option<Duration> {
         let waits = self.background.as_ref().and(self.dirty_since);
         let left = |since: Boottime, interval| since.saturating_add(interval).saturating_since(Boottime::now());
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
         let room = self.refused.map(|refused| left(refused, ROOM_INTERVAL));
-        // While the disk is low, wake up regularly to call `free_space`.
-        let low = self.room.is_low().then_some(SYNC_INTERVAL);
+        // Wake up regularly while `free_space` may have work.
+        let low = (self.room.is_low() || self.has_unneeded(SURPLUS_COUNT, marks)).then_some(SYNC_INTERVAL);
         sync.into_iter().chain(room).chain(low).chain(self.noted.patience()).min()
     }
 

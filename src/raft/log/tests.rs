@@ -233,6 +233,26 @@ async fn segments_go_only_when_every_group_is_purged_past_them() {
     assert_eq!(indexes, [40, 41, 42, 43, 44, 45]);
 }
 
+#[tokio::test]
+async fn a_quiet_log_deletes_the_segments_of_a_large_purge() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node_log = NodeLog::open(directory.path(), LogOptions { segment_bytes: 4096, ..OPTIONS }).expect("opens").0;
+    let mut log = node_log.group(KEY.0, KEY.1);
+    for index in 0..60 {
+        append(&mut log, vec![entry(index, &[7; 1000])]).await;
+    }
+    assert!(segments(directory.path()).len() > 12);
+    log.purge(log_id(1, 58)).await.expect("purges");
+    let deletion = async {
+        while segments(directory.path()).len() > 4 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), deletion).await.expect("the segments are deleted");
+    drop((log, node_log));
+    assert_eq!(contents(&mut open(directory.path()).group(KEY.0, KEY.1)).await, [(59, vec![7; 1000])]);
+}
+
 /// § A leader that was cut off for long has logged more than the others, and all those entries are truncated.
 #[tokio::test]
 async fn truncated_entries_hold_no_segments() {

@@ -169,7 +169,7 @@ impl Writer {
     }
 
     fn serve(&mut self) -> Result<(), LogError> {
-        while let Next::Write = self.queue.take(&mut self.held, self.segments.patience()) {
+        while let Next::Write = self.queue.take(&mut self.held, self.segments.patience(&self.marks)) {
             self.gather();
             self.fill_batch()?;
             self.write_when_there_is_space()?;

@@ -2,7 +2,7 @@
 //!
 //! § If only a link breaks, the origin asks the same leader that it sent the call to. The call may still wait in a
 //! queue there, so the leader fences it off before it answers *not done*. A fence also covers the origin's earlier
-//! calls, which used the same link.
+//! calls. Those that used another link are refused needlessly, and are sent again.
 
 use std::collections::BTreeMap;
 
