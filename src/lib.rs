@@ -20,6 +20,7 @@
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
 //! | 1 | [`tls`] | certificates and encrypted connections |
 //! | 2 | `rdb` | Redis's format for values and for whole files |
+//! | 2 | `search` | the engine of `FT.*`: definitions, queries, indexes, vectors, aggregates |
 //! | 3 | [`command`] | the command table, each command's function, the op codec, error replies |
 //! | 3 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
 //! | 4 | [`acl`] | ACL rules and files, and the check of a request against them |
@@ -67,6 +68,7 @@ mod rdb;
 pub mod rebalance;
 mod replication;
 pub mod script;
+mod search;
 pub mod server;
 #[cfg(test)]
 mod simulation;

@@ -20,6 +20,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("cluster", 1),
     ("tls", 1),
     ("rdb", 2),
+    ("search", 2),
     ("command", 3),
     ("script", 3),
     ("acl", 4),

@@ -1,0 +1,4 @@
+//! The search engine.
+
+mod aggregate;
+mod vector;
