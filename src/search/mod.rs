@@ -1,4 +1,21 @@
-//! The search engine.
+//! The search engine behind `FT.*`: definitions, indexes, queries, ranking and replies.
+//!
+//! The engine is pure: it has no clock, lock or thread, and it sees keys only through [`Content`]. An index is a
+//! function of its definition and the documents that were put into it. Each group's index answers a request with a
+//! [`Part`], and the node that the client asked merges the parts.
 
 mod aggregate;
+mod arguments;
+mod content;
+mod definition;
+mod error;
+mod field;
+mod language;
+mod part;
+mod tokens;
 mod vector;
+
+pub(crate) use content::{Content, FieldValue, JsonValue};
+pub(crate) use definition::{Definition, KeyType};
+pub(crate) use error::SearchError;
+pub(crate) use part::{Budget, IndexStats, Part, Row};

@@ -1,0 +1,35 @@
+//! What the engine needs to know of a key's value. The keyspace is a higher layer, so it implements [`Content`].
+
+use bytes::Bytes;
+
+/// One version of one key. The index keeps it, and it must never change: the index reads it again to sort, to confirm
+/// phrases and to find the postings that a removal deletes.
+pub(crate) trait Content: Send + Sync + 'static {
+    /// A hash field, or the matches of a JSON path. `None` if there is no such field or no match.
+    fn value(&self, identifier: &[u8]) -> Option<FieldValue>;
+
+    /// The value as RETURN and LOAD show it. A JSON string is bare, and any other JSON value is JSON text.
+    fn shown(&self, identifier: &[u8]) -> Option<Bytes>;
+
+    /// A hash's fields, or the single pair of `$` and the JSON document.
+    fn all(&self) -> Vec<(Bytes, Bytes)>;
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum FieldValue {
+    /// A hash field.
+    Bytes(Bytes),
+    /// The matches of a JSON path.
+    Json(Vec<JsonValue>),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum JsonValue {
+    Null,
+    Bool(bool),
+    Number(f64),
+    String(Bytes),
+    Array(Vec<JsonValue>),
+    /// No field type indexes an object, so its members are not needed.
+    Object,
+}

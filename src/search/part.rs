@@ -1,0 +1,111 @@
+//! What one group contributes to a search or to FT.INFO, and the time budget of a query.
+
+use std::cell::Cell;
+use std::ops::AddAssign;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::error::SearchError;
+
+/// Limit on the rows of a [`Part`], and on the offset plus the count of LIMIT.
+pub(crate) const ROWS_MAX: usize = 1_000_000;
+/// Limit on [`Part::bytes`] of one group's part.
+pub(crate) const PART_BYTES_MAX: usize = 128 << 20;
+const STEPS_PER_CHECK: usize = 4096;
+
+/// The matches of one group, or of all groups after the merge.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// The number of matches, including those without a row.
+    pub total: u64,
+    pub rows: Vec<Row>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Row {
+    pub key: Bytes,
+    pub score: f64,
+    /// Names and values, starting with the distances that the query yields.
+    pub fields: Vec<(Bytes, Bytes)>,
+    pub sort_value: SortValue,
+    /// The distance in a KNN query.
+    pub distance: Option<f32>,
+}
+
+/// A row's value of the SORTBY field.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) enum SortValue {
+    #[default]
+    Missing,
+    Number(f64),
+    Text(Bytes),
+}
+
+/// The figures of one replica's index. They add up over groups.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IndexStats {
+    pub documents: u64,
+    /// Versions of keys that were kept out of the index because a value did not fit its field.
+    pub failures: u64,
+    /// Distinct words and tags, counted per field.
+    pub terms: u64,
+    /// Pairs of a document and one of its words, tags, numbers or places.
+    pub records: u64,
+    /// All of the index's memory, including `vector_bytes`.
+    pub bytes: u64,
+    pub vector_bytes: u64,
+    /// Vectors that are not yet linked into their HNSW graph.
+    pub unlinked_vectors: u64,
+}
+
+/// Tells a query when to give up. The engine has no clock.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget<'a> {
+    pub is_over: &'a dyn Fn() -> bool,
+}
+
+/// Counts a query's steps, and asks the budget after every few thousand.
+pub(super) struct Meter<'a> {
+    pub budget: Budget<'a>,
+    steps: Cell<usize>,
+}
+
+impl Part {
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.iter().map(Row::bytes).sum()
+    }
+}
+
+impl Row {
+    /// The row's memory, which is more than its encoded size.
+    pub(crate) fn bytes(&self) -> usize {
+        let fields = self.fields.iter().map(|(name, value)| size_of::<(Bytes, Bytes)>() + name.len() + value.len());
+        let sort_bytes = if let SortValue::Text(text) = &self.sort_value { text.len() } else { 0 };
+        size_of::<Self>() + self.key.len() + sort_bytes + fields.sum::<usize>()
+    }
+}
+
+impl AddAssign for IndexStats {
+    fn add_assign(&mut self, other: Self) {
+        self.documents += other.documents;
+        self.failures += other.failures;
+        self.terms += other.terms;
+        self.records += other.records;
+        self.bytes += other.bytes;
+        self.vector_bytes += other.vector_bytes;
+        self.unlinked_vectors += other.unlinked_vectors;
+    }
+}
+
+impl<'a> Meter<'a> {
+    pub(super) fn new(budget: &Budget<'a>) -> Self {
+        Self { budget: *budget, steps: Cell::new(0) }
+    }
+
+    pub(super) fn spend(&self, steps: usize) -> Result<(), SearchError> {
+        let steps = self.steps.get() + steps;
+        self.steps.set(steps % STEPS_PER_CHECK);
+        if steps >= STEPS_PER_CHECK && (self.budget.is_over)() { Err(SearchError::Timeout) } else { Ok(()) }
+    }
+}
