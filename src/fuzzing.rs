@@ -78,6 +78,11 @@ pub fn http(input: &[u8]) {
     crate::web::check_requests(input);
 }
 
+/// Bytes are refused, or are an expression of FT.AGGREGATE that can be evaluated within its limits.
+pub fn expression(input: &[u8]) {
+    crate::search::check_expression(input);
+}
+
 thread_local! {
     // A keyspace takes longer to make than an input to run.
     static REPLICAS: [Keyspace; 2] = [replica(), replica()];

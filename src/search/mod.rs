@@ -15,6 +15,8 @@ mod part;
 mod tokens;
 mod vector;
 
+#[cfg(fuzzing)]
+pub(crate) use aggregate::check_expression;
 pub(crate) use content::{Content, FieldValue, JsonValue};
 pub(crate) use definition::{Definition, KeyType};
 pub(crate) use error::SearchError;

@@ -1,5 +1,30 @@
-//! `FT.AGGREGATE`: the stages that the origin runs over the rows of a search.
+//! `FT.AGGREGATE`. The leaders send the matching documents' rows, and the origin runs all stages over them.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `plan.rs`, `columns.rs` | the command's words, and the properties that they name |
+//! | `aggregation.rs`, `group.rs` | running the stages; `GROUPBY` and its reducers |
+//! | `expression.rs`, `evaluate.rs`, `functions.rs`, `time.rs` | the expressions of `APPLY` and `FILTER` |
+//! | `value.rs`, `table.rs` | values, rows and replies |
+//! | `limits.rs`, `error.rs` | what is refused |
+//! | `fuzzing.rs` | the properties that the fuzz target checks |
 
+mod columns;
 mod error;
+mod evaluate;
+mod expression;
+#[cfg(test)]
+mod expression_tests;
+mod functions;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
+mod group;
+mod limits;
+mod table;
+mod time;
+mod value;
 
 pub(crate) use error::AggregateError;
+#[cfg(fuzzing)]
+pub(crate) use fuzzing::check_expression;
+pub(crate) use table::Table;

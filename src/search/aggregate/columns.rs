@@ -1,0 +1,181 @@
+//! Maps the names of properties to the columns of a row, and records what the leaders must load for them.
+//!
+//! Every `LOAD` and `APPLY` makes a new column, even for a name that exists, so no stage overwrites a value.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::error::AggregateError;
+use super::limits::{Meter, PROPERTIES};
+use super::table::Record;
+use super::value::{Value, parse_number};
+use crate::search::error::echo;
+use crate::search::field::FieldKind;
+use crate::search::{Definition, KeyType, Row, SearchError};
+
+const KEY: &[u8] = b"__key";
+const SCORE: &[u8] = b"__score";
+
+/// The columns before the first `GROUPBY`, or between two of them.
+#[derive(Debug, Default)]
+pub(super) struct Columns {
+    sources: Vec<Source>,
+    /// The name and the column of each property, in the order of the reply.
+    pub properties: Vec<(Bytes, usize)>,
+}
+
+#[derive(Debug, Clone)]
+enum Source {
+    Key,
+    Score,
+    /// A field that the leaders are asked to load.
+    Loaded(Bytes, Reading),
+    /// A field that only the query's distances or `LOAD *` can supply.
+    Supplied(Bytes, Reading),
+    Computed,
+}
+
+/// How the text of a row's field becomes a value.
+#[derive(Debug, Clone, Copy)]
+enum Reading {
+    Text,
+    Number,
+    UntypedJson,
+}
+
+impl Columns {
+    pub fn find(&self, name: &[u8]) -> Option<usize> {
+        self.properties.iter().find(|(known, _)| known == name).map(|(_, column)| *column)
+    }
+
+    /// Finds a property of the documents. A field of the schema is loaded when it is first named.
+    pub fn find_or_load(&mut self, definition: &Definition, name: &[u8]) -> Result<usize, SearchError> {
+        match self.find(name) {
+            Some(column) => Ok(column),
+            None if name == KEY || definition.field(name).is_some() => self.load(definition, name, name),
+            None => self.add(name, Source::Supplied(Bytes::copy_from_slice(name), Reading::Text)),
+        }
+    }
+
+    /// `field` is a name in the schema, a hash field or a JSON path.
+    pub fn load(&mut self, definition: &Definition, field: &[u8], name: &[u8]) -> Result<usize, SearchError> {
+        let by_name = definition.field(field).map(|(_, known)| known);
+        let known = by_name.or_else(|| definition.fields.iter().find(|known| known.identifier == field));
+        let reading = match known {
+            Some(known) if known.kind == FieldKind::Numeric => Reading::Number,
+            None if definition.key_type == KeyType::Json => Reading::UntypedJson,
+            Some(_) | None => Reading::Text,
+        };
+        self.add(name, if field == KEY { Source::Key } else { Source::Loaded(Bytes::copy_from_slice(field), reading) })
+    }
+
+    pub fn add_computed(&mut self, name: &[u8]) -> Result<usize, SearchError> {
+        self.add(name, Source::Computed)
+    }
+
+    /// The fields that the leaders load, each once and under its own name.
+    pub fn loads(&self) -> Vec<(Bytes, Bytes)> {
+        let loaded = self.sources.iter().filter_map(|source| match source {
+            Source::Loaded(field, _) => Some((field.clone(), field.clone())),
+            Source::Key | Source::Score | Source::Supplied(..) | Source::Computed => None,
+        });
+        loaded.collect::<BTreeMap<_, _>>().into_iter().collect()
+    }
+
+    /// Adds the score of `ADDSCORES`, which stages may have named already.
+    pub fn supply_score(&mut self) -> Result<(), SearchError> {
+        self.supply(SCORE, Source::Score)
+    }
+
+    /// Adds a distance that the query yields, which stages may have named already.
+    pub fn supply_distance(&mut self, name: &Bytes) -> Result<(), SearchError> {
+        self.supply(name, Source::Supplied(name.clone(), Reading::Number))
+    }
+
+    /// Refuses the names that are neither loaded, nor in the schema, nor supplied by the query.
+    pub fn check_supplied(&self) -> Result<(), SearchError> {
+        for source in &self.sources {
+            if let Source::Supplied(name, Reading::Text) = source {
+                return Err(SearchError::UnknownProperty(echo(name)));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn records(&self, rows: Vec<Row>, meter: &mut Meter<'_>) -> Result<Vec<Record>, SearchError> {
+        // The names that are not among a record's other fields, with the columns that they fill.
+        let mut readers: BTreeMap<&[u8], Vec<(usize, Reading)>> =
+            self.properties.iter().map(|(name, _)| (&name[..], Vec::new())).collect();
+        for (column, source) in self.sources.iter().enumerate() {
+            if let Source::Loaded(field, reading) | Source::Supplied(field, reading) = source {
+                readers.entry(field).or_default().push((column, *reading));
+            }
+        }
+        meter.allocate(rows.len().saturating_mul(size_of::<Record>() + self.sources.len() * size_of::<Value>()))?;
+        let mut records = Vec::with_capacity(rows.len());
+        for row in rows {
+            meter.step(row.bytes())?;
+            let start = |source: &Source| match source {
+                Source::Key => Value::Text(row.key.clone()),
+                Source::Score => Value::Number(row.score),
+                Source::Loaded(..) | Source::Supplied(..) | Source::Computed => Value::Missing,
+            };
+            let mut record = Record { cells: self.sources.iter().map(start).collect(), other_fields: Vec::new() };
+            for (name, text) in row.fields {
+                let Some(columns) = readers.get(&name[..]) else {
+                    record.other_fields.push((name, text));
+                    continue;
+                };
+                for (column, reading) in columns {
+                    // A distance comes first, and hides a document's field of the same name.
+                    if matches!(record.cells[*column], Value::Missing) {
+                        meter.step(text.len())?;
+                        record.cells[*column] = reading.value(text.clone());
+                    }
+                }
+            }
+            records.push(record);
+        }
+        Ok(records)
+    }
+
+    /// Makes `source` the source of all columns that read `name`, and shows it first.
+    fn supply(&mut self, name: &[u8], source: Source) -> Result<(), SearchError> {
+        for known in &mut self.sources {
+            if matches!(known, Source::Loaded(field, _) | Source::Supplied(field, _) if field == name) {
+                *known = source.clone();
+            }
+        }
+        if self.find(name).is_none() {
+            self.add(name, source)?;
+        }
+        self.properties.sort_by_key(|(known, _)| known != name);
+        Ok(())
+    }
+
+    fn add(&mut self, name: &[u8], source: Source) -> Result<usize, SearchError> {
+        let column = self.sources.len();
+        PROPERTIES.check(column + 1)?;
+        if name.is_empty() {
+            return Err(AggregateError::BadArguments { option: "FT.AGGREGATE", expected: "a property's name" }.into());
+        }
+        self.sources.push(source);
+        match self.properties.iter_mut().find(|(known, _)| known == name) {
+            Some(property) => property.1 = column,
+            None => self.properties.push((Bytes::copy_from_slice(name), column)),
+        }
+        Ok(column)
+    }
+}
+
+impl Reading {
+    fn value(self, text: Bytes) -> Value {
+        let number = match self {
+            Self::Text => None,
+            Self::Number => parse_number(&text).map(Value::Number),
+            Self::UntypedJson => serde_json::from_slice(&text).ok().map(|number| Value::Numeral(number, text.clone())),
+        };
+        number.unwrap_or(Value::Text(text))
+    }
+}

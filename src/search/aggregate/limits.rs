@@ -1,0 +1,53 @@
+//! The limits of an aggregation, and the meter that enforces those on memory and time while its stages run.
+
+use crate::search::error::check_limit;
+use crate::search::{Budget, SearchError, part};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limit {
+    pub what: &'static str,
+    pub max: usize,
+}
+
+pub(super) const STAGES: Limit = Limit { what: "stages in an aggregation", max: 64 };
+/// Counts the properties that are loaded or computed between two groupings.
+pub(super) const PROPERTIES: Limit = Limit { what: "properties in a row", max: 1024 };
+pub(super) const SORT_KEYS: Limit = Limit { what: "properties in SORTBY", max: 8 };
+pub(super) const GROUPS: Limit = Limit { what: "groups in GROUPBY", max: 1_000_000 };
+pub(super) const EXPRESSION_BYTES: Limit = Limit { what: "bytes in an expression", max: 64 * 1024 };
+pub(super) const EXPRESSION_DEPTH: Limit = Limit { what: "levels in an expression", max: 64 };
+/// Bounds all that the stages allocate, whether or not it is freed again, and also the size of the result.
+pub(super) const MADE_BYTES: Limit = Limit { what: "bytes in an aggregation", max: 256 << 20 };
+
+/// Reading or writing this many bytes counts as one step.
+const BYTES_PER_STEP: usize = 64;
+
+/// Counts the steps and the allocations of one aggregation.
+pub(super) struct Meter<'a> {
+    time: part::Meter<'a>,
+    made_bytes: usize,
+}
+
+impl Limit {
+    pub fn check(self, count: usize) -> Result<(), SearchError> {
+        check_limit(count, self.max, self.what)
+    }
+}
+
+impl<'a> Meter<'a> {
+    pub fn new(budget: &Budget<'a>) -> Self {
+        Self { time: part::Meter::new(budget), made_bytes: 0 }
+    }
+
+    /// Counts one step of work that reads `bytes`, and fails once the query's time is over.
+    pub fn step(&self, bytes: usize) -> Result<(), SearchError> {
+        self.time.spend(1 + bytes / BYTES_PER_STEP)
+    }
+
+    /// § Must be called before the bytes are allocated: a short chain of `format` calls can ask for any amount.
+    pub fn allocate(&mut self, bytes: usize) -> Result<(), SearchError> {
+        self.made_bytes = self.made_bytes.saturating_add(bytes);
+        MADE_BYTES.check(self.made_bytes)?;
+        self.step(bytes)
+    }
+}
