@@ -30,6 +30,8 @@ pub(crate) enum SearchError {
     UnknownQueryField { offset: usize, name: String },
     #[error("Syntax error: field `{name}` is not an indexed {expected} field")]
     WrongFieldType { name: String, expected: &'static str },
+    #[error("Invalid attribute {0}")]
+    UnknownAttribute(String),
     #[error("No such parameter `{0}`")]
     UnknownParameter(String),
     #[error("Duplicate parameter `{0}`")]

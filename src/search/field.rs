@@ -121,6 +121,10 @@ impl Field {
         self.flags & 1 << flag as u8 != 0
     }
 
+    pub(super) fn is_stemmed(&self) -> bool {
+        matches!(self.kind, FieldKind::Text { .. }) && !self.has(Flag::NoStem)
+    }
+
     pub(super) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
         FLAGS.into_iter().filter(|(flag, _)| self.has(*flag)).map(|(_, name)| name)
     }

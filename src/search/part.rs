@@ -50,7 +50,7 @@ pub(crate) struct IndexStats {
     pub failures: u64,
     /// Distinct words and tags, counted per field.
     pub terms: u64,
-    /// Pairs of a document and one of its words, tags, numbers or places.
+    /// Pairs of a document and one of its words, tags, numbers, places or vectors.
     pub records: u64,
     /// All of the index's memory, including `vector_bytes`.
     pub bytes: u64,
@@ -80,9 +80,12 @@ impl Part {
 impl Row {
     /// The row's memory, which is more than its encoded size.
     pub(crate) fn bytes(&self) -> usize {
-        let fields = self.fields.iter().map(|(name, value)| size_of::<(Bytes, Bytes)>() + name.len() + value.len());
-        let sort_bytes = if let SortValue::Text(text) = &self.sort_value { text.len() } else { 0 };
-        size_of::<Self>() + self.key.len() + sort_bytes + fields.sum::<usize>()
+        let fields: usize = self.fields.iter().map(Self::field_bytes).sum();
+        size_of::<Self>() + self.key.len() + self.sort_value.bytes() + fields
+    }
+
+    pub(super) fn field_bytes((name, value): &(Bytes, Bytes)) -> usize {
+        size_of::<(Bytes, Bytes)>() + name.len() + value.len()
     }
 }
 

@@ -1,0 +1,198 @@
+//! Answers a request from one index: filter, mask by slots, choose the nearest, score, rank, and load the rows.
+
+use bytes::Bytes;
+use roaring::RoaringBitmap;
+
+use super::content::Content;
+use super::error::{SearchError, check_limit};
+use super::evaluate::Evaluation;
+use super::field::FieldKind;
+use super::index::Index;
+use super::order::{Order, Rank, SortKey};
+use super::part::{Budget, Meter, PART_BYTES_MAX, Part, ROWS_MAX, Row, SortValue};
+use super::plan::Plan;
+use super::query::{Knn, VectorClause};
+use super::reply::distance_text;
+use super::request::{Request, Source};
+use super::vector::VectorIndex;
+use crate::slot::SlotSet;
+
+/// Ranking collects at least this many matches beyond the wanted ones before it drops the worst.
+const SPARE_CANDIDATES_MIN: usize = 256;
+const PART_BYTES: &str = "bytes in the results of one group";
+
+/// A match that may become a row.
+struct Candidate<'a> {
+    id: u32,
+    key: &'a [u8],
+    score: f64,
+    sort_value: SortValue,
+    distance: Option<f32>,
+}
+
+impl Candidate<'_> {
+    fn rank(&self) -> Rank<'_> {
+        Rank { key: self.key, score: self.score, sort_value: &self.sort_value, distance: self.distance }
+    }
+}
+
+impl<C: Content> Index<C> {
+    /// The part of the documents in `slots`. The request must have been parsed with this index's definition.
+    pub(crate) fn search(&self, request: &Request, slots: &SlotSet, budget: &Budget<'_>) -> Result<Part, SearchError> {
+        let (query, meter) = (&request.query, &Meter::new(budget));
+        let plan = Plan::new(&query.filter, self, meter)?;
+        let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
+        // § The mask comes before the count and before the choice of the nearest. Otherwise a slot that is moving would
+        // be counted twice, or its documents would take the places of wanted ones.
+        let mut ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
+        let mut row_count = request.page.end;
+        if let Some(knn) = &query.knn {
+            ids = evaluation.nearest(knn, &ids)?;
+            // § In any other order, the merge needs all k to tell which of them are among the k nearest of all groups.
+            if request.order != Order::Nearest && row_count > 0 {
+                row_count = knn.k;
+            }
+        }
+        let mut part = Part { total: ids.len(), rows: Vec::new() };
+        row_count = row_count.min(ids.len() as usize);
+        check_limit(row_count, ROWS_MAX, "results in one group")?;
+        if row_count == 0 {
+            return Ok(part);
+        } else if request.order == Order::Any {
+            ids = ids.iter().take(row_count).collect();
+        }
+        let needs_scores = request.has_scores || request.order == Order::Score;
+        let scores = if needs_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
+        let mut bytes = 0;
+        for candidate in evaluation.best(request.order, &ids, scores.as_deref(), row_count)? {
+            part.rows.push(evaluation.row(request, candidate, &mut bytes)?);
+        }
+        Ok(part)
+    }
+
+    /// The distinct tags of the documents in `slots`, in ascending order.
+    pub(crate) fn tag_values(&self, field: &[u8], slots: &SlotSet) -> Result<Vec<Bytes>, SearchError> {
+        let (position, field) = self.definition.field(field).ok_or(SearchError::NoSuchField)?;
+        if !matches!(field.kind, FieldKind::Tag { .. }) {
+            return Err(SearchError::NotTagField);
+        }
+        let wanted = self.documents.mask(self.documents.ids().clone(), slots);
+        let is_all_wanted = wanted.len() == self.documents.len() as u64;
+        let (mut tags, mut bytes) = (Vec::new(), 0);
+        for (tag, posting) in self.fields[position].terms.starting_with(b"") {
+            if is_all_wanted || !posting.ids.within(&wanted).is_empty() {
+                bytes += size_of::<Bytes>() + tag.len();
+                check_limit(bytes, PART_BYTES_MAX, PART_BYTES)?;
+                tags.push(Bytes::copy_from_slice(tag));
+            }
+        }
+        Ok(tags)
+    }
+
+    pub(super) fn vectors(&self, clause: &VectorClause) -> &VectorIndex {
+        self.fields[clause.field].vectors.as_ref().expect("the parser checked the field's type")
+    }
+}
+
+impl<'a, C: Content> Evaluation<'a, C> {
+    fn nearest(&mut self, knn: &Knn, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
+        let (clause, is_over) = (&knn.clause, self.meter.budget.is_over);
+        let vectors = self.index.vectors(clause);
+        let mut hits = vectors.nearest(&clause.vector, knn.k, among, clause.ef_runtime, is_over)?;
+        if hits.len() > knn.k {
+            let key = |hit: &(u32, f32)| &self.index.documents.get(hit.0).key;
+            hits.select_nth_unstable_by(knn.k, |one, other| {
+                one.1.total_cmp(&other.1).then_with(|| key(one).cmp(key(other)))
+            });
+            hits.truncate(knn.k);
+        }
+        Ok(self.keep_hits(self.query.ranges.len(), hits))
+    }
+
+    /// The first `count` of `ids` in the order, sorted. `count` is not zero.
+    fn best(
+        &self,
+        order: Order,
+        ids: &RoaringBitmap,
+        scores: Option<&[f64]>,
+        count: usize,
+    ) -> Result<Vec<Candidate<'a>>, SearchError> {
+        let compare = |one: &Candidate<'_>, other: &Candidate<'_>| order.compare(&one.rank(), &other.rank());
+        let mut best: Vec<Candidate<'a>> = Vec::new();
+        // Once pruned, `best[count - 1]` is the worst candidate that can still be a row.
+        let (mut is_pruned, mut bytes) = (false, 0);
+        for (position, id) in ids.iter().enumerate() {
+            let candidate = Candidate {
+                id,
+                key: &self.index.documents.get(id).key,
+                score: scores.map_or(self.index.definition.score, |scores| scores[position]),
+                sort_value: self.sort_value(order, id),
+                distance: self.distance(self.query.ranges.len(), id),
+            };
+            self.meter.spend(2 + candidate.sort_value.bytes() / 64)?;
+            if is_pruned && compare(&candidate, &best[count - 1]).is_gt() {
+                continue;
+            }
+            bytes += candidate.sort_value.bytes();
+            best.push(candidate);
+            if best.len() > count + count.max(SPARE_CANDIDATES_MIN) || bytes > 2 * PART_BYTES_MAX {
+                if best.len() > count {
+                    best.select_nth_unstable_by(count - 1, compare);
+                    best.truncate(count);
+                    is_pruned = true;
+                }
+                bytes = best.iter().map(|candidate| candidate.sort_value.bytes()).sum();
+                check_limit(bytes, PART_BYTES_MAX, PART_BYTES)?;
+            }
+        }
+        best.sort_unstable_by(compare);
+        best.truncate(count);
+        Ok(best)
+    }
+
+    fn sort_value(&self, order: Order, id: u32) -> SortValue {
+        let value = match order {
+            Order::By(SortKey::Field(position), _) => {
+                let field = &self.index.definition.fields[position];
+                self.index.documents.get(id).content.value(&field.identifier).map(|value| SortValue::of(field, &value))
+            }
+            Order::By(SortKey::Distance(clause), _) => {
+                self.distance(clause, id).map(|distance| SortValue::Number(distance.into()))
+            }
+            Order::Score | Order::Nearest | Order::Key | Order::Any => None,
+        };
+        value.unwrap_or_default()
+    }
+
+    /// Loads a row, and adds its size to `part_bytes`. The limit is checked after each column, since a request can name
+    /// one large value many times.
+    fn row(&self, request: &Request, candidate: Candidate<'_>, part_bytes: &mut usize) -> Result<Row, SearchError> {
+        let Candidate { id, key, score, sort_value, distance } = candidate;
+        let content = &self.index.documents.get(id).content;
+        let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
+        let mut count = |bytes: usize| {
+            *part_bytes += bytes;
+            self.meter.spend(8 + bytes / 64)?;
+            check_limit(*part_bytes, PART_BYTES_MAX, PART_BYTES)
+        };
+        count(row.bytes())?;
+        for column in &request.columns {
+            let value = match &column.source {
+                Source::Content(identifier) => content.shown(identifier),
+                Source::Distance(clause) => self.distance(*clause, id).map(|distance| distance_text(distance).into()),
+                Source::Key => Some(row.key.clone()),
+            };
+            let field = value.map(|value| (column.name.clone(), value));
+            count(field.as_ref().map_or(0, Row::field_bytes))?;
+            row.fields.extend(field);
+        }
+        let column_count = row.fields.len();
+        for field in if request.loads_all { content.all() } else { Vec::new() } {
+            if row.fields[..column_count].iter().all(|(name, _)| *name != field.0) {
+                count(Row::field_bytes(&field))?;
+                row.fields.push(field);
+            }
+        }
+        Ok(row)
+    }
+}

@@ -1,0 +1,163 @@
+//! The conditions on numbers, places and vectors, and `ismissing`.
+
+use super::parser::Parser;
+use super::scanner::Scanner;
+use super::tree::{Dialect, Knn, Node, VectorClause, VectorRange};
+use crate::search::arguments::{parse, parse_number};
+use crate::search::error::{SearchError, check_limit, echo};
+use crate::search::field::{FieldKind, Flag};
+use crate::search::geo::Circle;
+use crate::search::part::ROWS_MAX;
+use crate::search::points::{Region, number_point};
+use crate::search::tokens::unescape;
+
+const VECTOR_RANGES_MAX: usize = 16;
+/// KNN with every attribute has fewer words than this.
+const BRACKETED_WORDS_MAX: usize = 32;
+
+impl<'a> Parser<'a> {
+    /// The rest of `ismissing(@name)`, behind the `@`.
+    pub(super) fn missing(&mut self) -> Result<Node, SearchError> {
+        let offset = self.scanner.offset - 1;
+        let name = unescape(self.scanner.name()?);
+        self.scanner.expect(")")?;
+        match self.definition.field(&name) {
+            Some((position, field)) if field.has(Flag::IndexMissing) => Ok(Node::Missing { field: position }),
+            Some(_) => Err(SearchError::MissingNotIndexed(echo(&name))),
+            None => Err(SearchError::UnknownQueryField { offset, name: echo(&name) }),
+        }
+    }
+
+    /// The rest of a condition such as `@name >= 5`, if an operator comes next.
+    pub(super) fn comparison(&mut self, name: Scanner<'_>) -> Result<Option<Node>, SearchError> {
+        let operators = ["==", "!=", ">=", "<=", ">", "<"];
+        let Some(operator) = operators.into_iter().find(|operator| self.scanner.accept(operator)) else {
+            return Ok(None);
+        };
+        self.scanner.skip_blanks();
+        let word = self.scanner.until(b" \t\r\n()|=");
+        let value = self.bound(word)?;
+        let exclusive = [b"(", &value[..]].concat();
+        let bounds: [&[u8]; 2] = match operator {
+            ">=" => [&value, b"inf"],
+            ">" => [&exclusive, b"inf"],
+            "<=" => [b"-inf", &value],
+            "<" => [b"-inf", &exclusive],
+            _ => [&value, &value],
+        };
+        let node = self.points(name, "NUMERIC", numeric_region(bounds)?)?;
+        Ok(Some(if operator == "!=" { Node::Not(Box::new(node)) } else { node }))
+    }
+
+    /// The condition behind `@name:[`.
+    pub(super) fn bracketed(&mut self, name: Scanner<'_>) -> Result<Node, SearchError> {
+        let start = self.scanner;
+        match self.bracketed_words()?[..] {
+            [keyword, radius, blob] if keyword.eq_ignore_ascii_case(b"VECTOR_RANGE") => {
+                check_limit(self.ranges.len() + 1, VECTOR_RANGES_MAX, "vector ranges in a query")?;
+                let radius = self.resolve(radius)?;
+                let invalid = || SearchError::InvalidValue { name: "radius", value: echo(radius) };
+                let radius = parse_number(radius).filter(|radius| *radius >= 0.0).ok_or_else(invalid)? as f32;
+                let clause = self.vector_clause(name, blob)?;
+                self.ranges.push(VectorRange { clause, radius });
+                Ok(Node::VectorRange(self.ranges.len() - 1))
+            }
+            [value] if !value.starts_with(b"(") => {
+                let value = self.bound(value)?;
+                self.points(name, "NUMERIC", numeric_region([&value, &value])?)
+            }
+            [low, high] => {
+                let region = numeric_region([&self.bound(low)?, &self.bound(high)?])?;
+                self.points(name, "NUMERIC", region)
+            }
+            [longitude, latitude, radius, unit] => {
+                let words =
+                    [self.resolve(longitude)?, self.resolve(latitude)?, self.resolve(radius)?, self.resolve(unit)?];
+                let invalid =
+                    SearchError::InvalidQuery("expected a longitude, a latitude, a radius and m, km, mi or ft");
+                self.points(name, "GEO", Region::Circle(Circle::parse(words).ok_or(invalid)?))
+            }
+            _ => Err(start.error()),
+        }
+    }
+
+    /// The clause behind `=>[`, and its attributes.
+    pub(super) fn knn(&mut self) -> Result<Knn, SearchError> {
+        let start = self.scanner;
+        let words = self.bracketed_words()?;
+        let [keyword, k, field, blob, ref rest @ ..] = words[..] else { return Err(start.error()) };
+        let (Some(field), (pairs, []), true) =
+            (field.strip_prefix(b"@"), rest.as_chunks::<2>(), keyword.eq_ignore_ascii_case(b"KNN"))
+        else {
+            return Err(start.error());
+        };
+        let k = self.resolve(k)?;
+        let k = parse(k).ok_or_else(|| SearchError::InvalidValue { name: "K", value: echo(k) })?;
+        check_limit(k, ROWS_MAX, "neighbours in a KNN query")?;
+        if Scanner::new(field).name()? != field {
+            return Err(start.error());
+        }
+        let mut clause = self.vector_clause(Scanner::new(field), blob)?;
+        clause.distance_name = Some([b"__", &self.definition.fields[clause.field].name[..], b"_score"].concat().into());
+        for &[name, value] in pairs {
+            clause.set_knn_attribute((name, self.resolve(value)?))?;
+        }
+        if self.scanner.accept_all(&["=>", "{"]) {
+            self.attributes()?.into_iter().try_for_each(|attribute| clause.set_knn_attribute(attribute))?;
+        }
+        Ok(Knn { clause, k })
+    }
+
+    fn vector_clause(&mut self, name: Scanner<'_>, blob: &'a [u8]) -> Result<VectorClause, SearchError> {
+        if self.options.dialect == Dialect::One {
+            return Err(SearchError::InvalidQuery("vector queries need DIALECT 2"));
+        }
+        let field = self.field(name, "VECTOR")?.map(|field| (field, &self.definition.fields[field].kind));
+        let Some((field, FieldKind::Vector(spec))) = field else {
+            return Err(SearchError::InvalidQuery("the vector field has NOINDEX"));
+        };
+        let parameter = blob.strip_prefix(b"$").ok_or(SearchError::InvalidQuery("a vector must be a parameter"))?;
+        let vector = spec.decode(self.parameter(parameter)?)?;
+        Ok(VectorClause { field, vector, distance_name: None, ef_runtime: None, epsilon: None, is_exact: false })
+    }
+
+    fn points(&self, name: Scanner<'_>, field_type: &'static str, region: Region) -> Result<Node, SearchError> {
+        Ok(self.field(name, field_type)?.map_or(Node::Nothing, |field| Node::Points { field, region }))
+    }
+
+    /// A bound with its parameter filled in. A parenthesis and a sign may precede the parameter.
+    fn bound(&mut self, word: &'a [u8]) -> Result<Vec<u8>, SearchError> {
+        let (marks, rest) = word.split_at(word.iter().position(|&byte| byte == b'$').unwrap_or(0));
+        let value = self.resolve(rest)?;
+        Ok(match (marks.strip_suffix(b"-"), value.strip_prefix(b"-")) {
+            (Some(marks), Some(magnitude)) => [marks, magnitude].concat(),
+            _ => [marks, value].concat(),
+        })
+    }
+
+    /// The words up to `]`, separated by blanks or commas.
+    fn bracketed_words(&mut self) -> Result<Vec<&'a [u8]>, SearchError> {
+        let mut words = Vec::new();
+        while !self.scanner.accept("]") {
+            let word = self.scanner.until(b" \t\r\n,]");
+            if word.is_empty() || words.len() == BRACKETED_WORDS_MAX {
+                return Err(self.scanner.error());
+            }
+            words.push(word);
+            self.scanner.accept(",");
+        }
+        Ok(words)
+    }
+}
+
+/// The numbers from a lower to an upper bound. A `(` before a bound excludes it.
+pub(crate) fn numeric_region(bounds: [&[u8]; 2]) -> Result<Region, SearchError> {
+    let [low, high] = bounds.map(|bound| {
+        let number = bound.strip_prefix(b"(").unwrap_or(bound);
+        let point = parse_number(number).map(number_point);
+        let invalid = SearchError::InvalidQuery("the bound of a range is not a number");
+        point.map(|point| (point, u64::from(number.len() < bound.len()))).ok_or(invalid)
+    });
+    let ((low, low_step), (high, high_step)) = (low?, high?);
+    Ok(Region::Numbers(low + low_step..=high - high_step))
+}

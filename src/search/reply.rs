@@ -1,0 +1,185 @@
+//! The replies of FT.SEARCH and FT.INFO. Libraries read parts of FT.INFO by position, so its order is protocol.
+
+use super::definition::Definition;
+use super::field::{Field, FieldKind};
+use super::language::Language;
+use super::part::{IndexStats, Part, Row};
+use super::request::Request;
+use super::vector::Algorithm;
+use crate::protocol::{Protocol, Reply};
+
+const DISTANCE_DIGITS: i32 = 12;
+
+/// A value in FT.INFO.
+enum Value<'a> {
+    Text(&'a [u8]),
+    Count(u64),
+    Real(f64),
+    List(Vec<Value<'a>>),
+    Map(Vec<(&'static str, Value<'a>)>),
+}
+
+impl Request {
+    /// Writes the reply of FT.SEARCH.
+    pub(crate) fn reply(&self, merged: &Part, reply: &mut Reply) {
+        let total = i64::try_from(merged.total).unwrap_or(i64::MAX);
+        let row_length = 1 + usize::from(self.has_scores) + usize::from(self.has_content);
+        match reply.protocol() {
+            Protocol::Resp2 => {
+                reply.array(1 + row_length * merged.rows.len());
+                reply.integer(total);
+                merged.rows.iter().for_each(|row| self.reply_row(row, reply, |_, _| {}));
+            }
+            Protocol::Resp3 => {
+                reply.map(5);
+                reply.simple("attributes");
+                reply.array(0);
+                reply.simple("format");
+                reply.simple("STRING");
+                reply.simple("results");
+                reply.array(merged.rows.len());
+                for row in &merged.rows {
+                    reply.map(row_length + 1);
+                    self.reply_row(row, reply, Reply::simple);
+                    reply.simple("values");
+                    reply.array(0);
+                }
+                reply.simple("total_results");
+                reply.integer(total);
+                reply.simple("warning");
+                reply.array(0);
+            }
+        }
+    }
+
+    fn reply_row(&self, row: &Row, reply: &mut Reply, label: fn(&mut Reply, &str)) {
+        label(reply, "id");
+        reply.bulk(&row.key);
+        if self.has_scores {
+            label(reply, "score");
+            reply.double(row.score);
+        }
+        if self.has_content {
+            label(reply, "extra_attributes");
+            reply.map(row.fields.len());
+            for (name, value) in &row.fields {
+                reply.bulk(name);
+                reply.bulk_pieces(value.len(), [value.clone()]);
+            }
+        }
+    }
+}
+
+impl Definition {
+    /// Writes the reply of FT.INFO. `percent_indexed` is a fraction from 0 to 1, as in Redis.
+    pub(crate) fn reply_info(&self, stats: &IndexStats, percent_indexed: f64, reply: &mut Reply) {
+        let megabytes = |bytes: u64| Value::Real(bytes as f64 / f64::from(1 << 20));
+        let mut definition = vec![
+            ("key_type", Value::Text(self.key_type.name().as_bytes())),
+            ("prefixes", Value::texts(&self.prefixes)),
+        ];
+        if self.language != Language::default() {
+            definition.push(("default_language", Value::Text(self.language.name().as_bytes())));
+        }
+        definition.push(("default_score", Value::Real(self.score)));
+        let mut info = vec![
+            ("index_name", Value::Text(&self.name)),
+            ("index_options", Value::texts(&self.inert_options)),
+            ("index_definition", Value::Map(definition)),
+            ("attributes", Value::List(self.fields.iter().map(|field| field.info(reply.protocol())).collect())),
+            ("num_docs", Value::Count(stats.documents)),
+            ("num_terms", Value::Count(stats.terms)),
+            ("num_records", Value::Count(stats.records)),
+            ("inverted_sz_mb", megabytes(stats.bytes.saturating_sub(stats.vector_bytes))),
+            ("vector_index_sz_mb", megabytes(stats.vector_bytes)),
+            ("total_index_memory_sz_mb", megabytes(stats.bytes)),
+            ("unlinked_vectors", Value::Count(stats.unlinked_vectors)),
+            ("hash_indexing_failures", Value::Count(stats.failures)),
+            ("indexing", Value::Count(u64::from(percent_indexed < 1.0))),
+            ("percent_indexed", Value::Real(percent_indexed)),
+        ];
+        info.extend(self.stop_words.as_ref().map(|words| ("stopwords_list", Value::texts(words))));
+        Value::Map(info).write(reply);
+    }
+}
+
+impl Field {
+    fn info(&self, protocol: Protocol) -> Value<'_> {
+        let text = |text: &'static str| Value::Text(text.as_bytes());
+        let mut pairs = vec![
+            ("identifier", Value::Text(&self.identifier)),
+            ("attribute", Value::Text(&self.name)),
+            ("type", text(self.kind.name())),
+        ];
+        match &self.kind {
+            FieldKind::Tag { separator } => pairs.push(("SEPARATOR", Value::Text(separator.as_slice()))),
+            FieldKind::Text { weight } => pairs.push(("WEIGHT", Value::Real(*weight))),
+            FieldKind::Numeric | FieldKind::Geo => {}
+            FieldKind::Vector(spec) => {
+                pairs.extend([
+                    ("algorithm", text(spec.algorithm.name())),
+                    ("data_type", text(spec.element.name())),
+                    ("dim", Value::Count(spec.dimensions as u64)),
+                    ("distance_metric", text(spec.metric.name())),
+                ]);
+                if let Algorithm::Hnsw { m, ef_construction, .. } = spec.algorithm {
+                    pairs.extend([
+                        ("M", Value::Count(m as u64)),
+                        ("ef_construction", Value::Count(ef_construction as u64)),
+                    ]);
+                }
+            }
+        }
+        let flags = self.flag_names().map(text);
+        match protocol {
+            Protocol::Resp2 => {
+                Value::List(pairs.into_iter().flat_map(|(name, value)| [text(name), value]).chain(flags).collect())
+            }
+            Protocol::Resp3 => {
+                pairs.push(("flags", Value::List(flags.collect())));
+                Value::Map(pairs)
+            }
+        }
+    }
+}
+
+impl<'a> Value<'a> {
+    fn texts(texts: &'a [impl AsRef<[u8]>]) -> Self {
+        Self::List(texts.iter().map(|text| Self::Text(text.as_ref())).collect())
+    }
+
+    fn write(&self, reply: &mut Reply) {
+        match self {
+            Self::Text(text) => reply.bulk(text),
+            Self::Count(count) => reply.integer(i64::try_from(*count).unwrap_or(i64::MAX)),
+            Self::Real(real) => reply.double(*real),
+            Self::List(values) => {
+                reply.array(values.len());
+                values.iter().for_each(|value| value.write(reply));
+            }
+            Self::Map(pairs) => {
+                reply.map(pairs.len());
+                for (name, value) in pairs {
+                    reply.simple(name);
+                    value.write(reply);
+                }
+            }
+        }
+    }
+}
+
+/// A distance as Redis prints it, which is C's `%.12g`.
+pub(super) fn distance_text(distance: f32) -> String {
+    let distance = f64::from(distance) + 0.0;
+    let scientific = format!("{distance:.*e}", DISTANCE_DIGITS as usize - 1);
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
+    let exponent: i32 = exponent.parse().expect("an exponent is an integer");
+    let trim = |digits: &str| {
+        if digits.contains('.') { digits.trim_end_matches('0').trim_end_matches('.') } else { digits }.to_owned()
+    };
+    if (-4..DISTANCE_DIGITS).contains(&exponent) {
+        trim(&format!("{distance:.*}", (DISTANCE_DIGITS - 1 - exponent) as usize))
+    } else {
+        format!("{}e{exponent:+03}", trim(mantissa))
+    }
+}
