@@ -35,6 +35,7 @@ mod vector;
 
 #[cfg(fuzzing)]
 pub(crate) use aggregate::check_expression;
+pub(crate) use aggregate::{Aggregation, CursorOptions, Table};
 pub(crate) use content::{Content, FieldValue, JsonValue};
 pub(crate) use definition::{Definition, KeyType};
 pub(crate) use error::SearchError;

@@ -164,7 +164,7 @@ fn depth_length_memory_and_time_are_bounded() {
         (&"!".repeat(depth + 1), too_deep),
         (&"1^".repeat(depth + 1), too_deep),
         (&format!("0{}", "+1".repeat(30_000)), "30000"),
-        (&" ".repeat(EXPRESSION_BYTES.max + 1), "Limit exceeded: at most 65536 bytes in an expression"),
+        (&" ".repeat(EXPRESSION_BYTES.max + 1), "Limit exceeded: at most 65536 bytes of expressions"),
         (&doubled, "Limit exceeded: at most 268435456 bytes in an aggregation"),
     ]);
     assert_eq!(evaluate("contains(@long, substr(@long, 0, 500000))", &|| true), Err(SearchError::Timeout));

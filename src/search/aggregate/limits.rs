@@ -14,7 +14,8 @@ pub(super) const STAGES: Limit = Limit { what: "stages in an aggregation", max: 
 pub(super) const PROPERTIES: Limit = Limit { what: "properties in a row", max: 1024 };
 pub(super) const SORT_KEYS: Limit = Limit { what: "properties in SORTBY", max: 8 };
 pub(super) const GROUPS: Limit = Limit { what: "groups in GROUPBY", max: 1_000_000 };
-pub(super) const EXPRESSION_BYTES: Limit = Limit { what: "bytes in an expression", max: 64 * 1024 };
+/// For all expressions of a command together.
+pub(super) const EXPRESSION_BYTES: Limit = Limit { what: "bytes of expressions", max: 64 * 1024 };
 pub(super) const EXPRESSION_DEPTH: Limit = Limit { what: "levels in an expression", max: 64 };
 /// Bounds all that the stages allocate, whether or not it is freed again, and also the size of the result.
 pub(super) const MADE_BYTES: Limit = Limit { what: "bytes in an aggregation", max: 256 << 20 };

@@ -9,6 +9,7 @@
 //! | `limits.rs`, `error.rs` | what is refused |
 //! | `fuzzing.rs` | the properties that the fuzz target checks |
 
+mod aggregation;
 mod columns;
 mod error;
 mod evaluate;
@@ -20,10 +21,14 @@ mod functions;
 mod fuzzing;
 mod group;
 mod limits;
+mod plan;
 mod table;
+#[cfg(test)]
+mod tests;
 mod time;
 mod value;
 
+pub(crate) use aggregation::{Aggregation, CursorOptions};
 pub(crate) use error::AggregateError;
 #[cfg(fuzzing)]
 pub(crate) use fuzzing::check_expression;
