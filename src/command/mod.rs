@@ -25,6 +25,7 @@
 //! | `op_run.rs` | applying consecutive ops on one collection together |
 //! | `growth.rs` | estimates of what a request or an op adds to `used_memory`, by its own size |
 //! | `listing.rs` | how large a write's reply may be |
+//! | `index_content.rs` | the values of hashes and JSON documents, for search indexes |
 
 #[cfg(test)]
 mod allocation_tests;
@@ -33,6 +34,7 @@ mod families;
 mod feed;
 mod forecast;
 mod growth;
+mod index_content;
 mod introspection;
 mod listing;
 mod modules;
@@ -60,6 +62,7 @@ pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, can_be_measured, is_amplifying};
 pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
+pub(crate) use index_content::{ContentReader, check_index_path};
 pub(crate) use introspection::command_reply_with;
 pub use introspection::{command_reply, help_reply};
 pub(crate) use listing::listed_bytes;

@@ -9,6 +9,7 @@
 //! | `storage/` | how keys and strings lie in memory |
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
+//! | `index_marks`, `kept` | what has changed for the search indexes, and the records that they keep |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `transfer/` | snapshots, backups and slot moves |
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
@@ -24,8 +25,10 @@ mod event;
 mod eviction;
 mod expiry;
 mod field_expiry;
+mod index_marks;
 mod isolation;
 mod journal;
+mod kept;
 mod locked;
 mod memory;
 mod murmur;
@@ -51,8 +54,10 @@ pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub(crate) use expiry::NOTHING_DUE;
 pub(crate) use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
+pub(crate) use index_marks::{DIRTY_KEYS_MAX, TakenMarks};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
+pub(crate) use kept::KeptRecord;
 pub use locked::{LockedBuckets, ReadBuckets};
 #[cfg(test)]
 pub use memory::draw_anew;

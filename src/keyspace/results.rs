@@ -16,7 +16,7 @@ use crate::keyspace::transfer::Restored;
 use crate::slot::KeySlot;
 
 /// Short keys take no allocation each.
-pub(super) type Key = SmallVec<[u8; 40]>;
+pub(crate) type Key = SmallVec<[u8; 40]>;
 /// A key's record in each database that has one.
 type Records = SmallVec<[(u8, Record); 1]>;
 

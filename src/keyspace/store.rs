@@ -178,14 +178,14 @@ impl Keyspace {
             self.change(key_slot, |bucket| {
                 bucket.clear();
                 bucket.position = Position::default();
-                bucket.state = SlotState::Absent;
+                bucket.set_state(SlotState::Absent);
             });
         }
         self.owned.iter().for_each(|word| word.store(0, Release));
     }
 
     pub fn set_state(&self, slot: Slot, state: SlotState) {
-        slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.state = state));
+        slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.set_state(state)));
         let (word, bit) = (&self.owned[slot.index() / 64], 1 << (slot.index() % 64));
         match state {
             SlotState::Owned => word.fetch_or(bit, Release),

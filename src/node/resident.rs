@@ -97,9 +97,8 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
 fn read(shared: &Shared) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
     for group in shared.replication.replicas.groups() {
-        let counters = group.keyspace().counters();
-        reading.data_bytes += counters.bytes;
-        reading.keys += counters.keys;
+        reading.data_bytes += group.used_bytes();
+        reading.keys += group.keyspace().counters().keys;
     }
     reading
 }

@@ -9,6 +9,7 @@
 //! | `group` | one running replica: its handle and its tasks |
 //! | `memory` | the memory limit: what nodes use, and what each leader evicts |
 //! | `state_machine` | a data group's replicated state, and applying entries to it |
+//! | `indexing` | a replica's search indexes, and the cuts that keep them equal to its keys |
 //! | `transport` | connections and messages between nodes |
 //! | `snapshot` | snapshot files |
 //! | `log` | the node's write-ahead log, shared by all groups, and free disk space |
@@ -27,6 +28,7 @@ pub mod failpoints;
 pub mod fuzzing;
 mod group;
 mod headroom;
+mod indexing;
 mod lease;
 mod level;
 mod log;
@@ -63,7 +65,9 @@ pub(crate) use group::{
     Founding, Late, LeaderSighting, Leaderships, MetaGroup, MetaReplica, MetaState, Replica, answer_read_index,
     leader_transfer, retention,
 };
+pub(crate) use group::{IndexFailure, IndexFigures};
 pub(crate) use headroom::{Claims, Figures};
+pub(crate) use indexing::{IndexId, KeyContent};
 pub(crate) use lease::{Acks, Walls};
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};

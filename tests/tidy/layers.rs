@@ -62,6 +62,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "log",
             "snapshot",
             "transport",
+            "indexing",
             "state_machine",
             "memory",
             "group",
@@ -114,6 +115,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "op_run",
             "growth",
             "listing",
+            "index_content",
         ],
     ),
     (

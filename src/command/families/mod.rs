@@ -27,7 +27,7 @@ pub use geo::found_bytes;
 pub(crate) use hyperloglog::hyperloglog_registers;
 #[cfg(fuzzing)]
 pub use json::fuzzing::check_json;
-pub use json::{Extent, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
+pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 

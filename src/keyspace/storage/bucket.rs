@@ -7,7 +7,7 @@
 //! so database 0 pays nothing for them. Position and ownership are those of the outer bucket.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use ahash::RandomState;
 use smallvec::SmallVec;
@@ -16,6 +16,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
 use crate::keyspace::event::Event;
+use crate::keyspace::index_marks::IndexMarks;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::memory::{Graveyard, Marks};
 use crate::keyspace::storage::body::Traits;
@@ -28,6 +29,11 @@ use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
 use crate::keyspace::transfer::Captures;
 use crate::slot::KeySlot;
 
+/// A bit of `Bucket::hooks`: a snapshot may be reading this database in steps; see `capture.rs`.
+pub(in crate::keyspace) const SCANNED: u8 = 1;
+/// A bit of `Bucket::hooks`: changes are marked for the search indexes; see `index_marks.rs`.
+pub(in crate::keyspace) const INDEXED: u8 = 2;
+
 /// What all buckets of a keyspace share. The counts are of this process, and not replicated.
 #[derive(Debug)]
 pub struct Context {
@@ -37,6 +43,7 @@ pub struct Context {
     pub graveyard: Graveyard,
     pub captures: Captures,
     pub journal: Journal,
+    pub(in crate::keyspace) index_marks: IndexMarks,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
     pub lookups: LookupCounts,
@@ -69,8 +76,8 @@ pub struct Bucket {
     pub(in crate::keyspace) state: SlotState,
     pub(in crate::keyspace) key_slot: KeySlot,
     pub(in crate::keyspace) database: u8,
-    /// A snapshot may be reading this database in steps; see `capture.rs`.
-    pub(in crate::keyspace) is_scanned: AtomicBool,
+    /// Who must hear of changes. A write tests the whole byte once, so a hook that is off costs nothing.
+    pub(in crate::keyspace) hooks: AtomicU8,
     /// A transaction is being applied to it; see `isolation.rs`.
     pub(in crate::keyspace) is_busy: bool,
     /// Most buckets have one, which is then found without another wait for memory.
@@ -113,6 +120,7 @@ impl Context {
             graveyard: Graveyard::default(),
             captures: Captures::default(),
             journal: Journal::default(),
+            index_marks: IndexMarks::new(secret.hasher()),
             has_expiring_elements: AtomicBool::new(false),
             lookups: LookupCounts::default(),
             expired: AtomicU64::new(0),
@@ -134,7 +142,7 @@ impl Bucket {
             state: SlotState::Absent,
             key_slot,
             database,
-            is_scanned: AtomicBool::new(false),
+            hooks: AtomicU8::new(0),
             is_busy: false,
             tables: SmallVec::new(),
             size: Size::default(),
@@ -302,6 +310,7 @@ impl Bucket {
         self.before_losing_tables();
         let bytes = std::mem::take(&mut self.size).bytes as usize;
         if !self.tables.is_empty() {
+            self.mark_stale();
             let tables = std::mem::take(&mut self.tables).into_iter().map(|table| table.table);
             self.context.graveyard.bury_tables(tables, bytes);
         }
@@ -384,10 +393,30 @@ impl Bucket {
         &self.tables[index.table].table.records()[index.record]
     }
 
+    /// § To be called before an existing record is changed or removed.
+    #[inline]
+    fn before_change(&mut self, index: RecordIndex) {
+        if *self.hooks.get_mut() != 0 {
+            self.run_hooks(self.record(index));
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn run_hooks(&self, record: &Record) {
+        let hooks = self.hooks.load(Relaxed);
+        if hooks & SCANNED != 0 {
+            self.save_records(record.hash);
+        }
+        if hooks & INDEXED != 0 {
+            self.mark_dirty(record);
+        }
+    }
+
     /// Every change of an existing record goes through here.
     #[inline]
     fn record_mut(&mut self, index: RecordIndex) -> &mut Record {
-        self.before_change(|bucket| bucket.record(index).hash);
+        self.before_change(index);
         SubTable::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
     }
 
@@ -419,7 +448,9 @@ impl Bucket {
     }
 
     pub(in crate::keyspace) fn insert_at(&mut self, index: RecordIndex, record: Record) {
-        self.before_change(|_| record.hash);
+        if *self.hooks.get_mut() != 0 {
+            self.run_hooks(&record);
+        }
         if self.tables.is_empty() {
             self.tables.push(TableRef::new(0, Arc::default()));
         }
@@ -438,7 +469,7 @@ impl Bucket {
     }
 
     pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
-        self.before_change(|bucket| bucket.record(index).hash);
+        self.before_change(index);
         let table = SubTable::make_mut(&mut self.tables[index.table].table);
         let record = table.remove(index.record);
         let len = table.len();

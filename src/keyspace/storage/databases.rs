@@ -37,6 +37,7 @@ impl Bucket {
         for number in [first, second, first] {
             let database = self.database_mut(number);
             database.before_losing_tables();
+            database.mark_stale();
             std::mem::swap(&mut database.tables, &mut tables);
             std::mem::swap(&mut database.size, &mut size);
         }

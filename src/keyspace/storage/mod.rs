@@ -13,6 +13,7 @@ mod table;
 
 pub use body::{FLAG_EXPIRES, SHARE_BYTES_MIN, Traits};
 pub use bucket::{Bucket, Context, Size, TableRef, WarmStep};
+pub(super) use bucket::{INDEXED, SCANNED};
 pub use bucket_collections::WrongType;
 pub use databases::DATABASE_COUNT;
 pub use prefetch::prefetch;

@@ -162,6 +162,17 @@ impl Record {
         }
     }
 
+    /// The part of [`Self::memory_bytes`] that a clone allocates again.
+    pub(in crate::keyspace) fn clone_bytes(&self) -> usize {
+        match (&self.body, self.body.view()) {
+            (Body::Inline { bytes, .. }, _) => allocated(bytes.len().into()),
+            (Body::Large(_), View::Flat(_)) => size_of::<Large>(),
+            (Body::Large(_), View::Big(_)) => {
+                size_of::<Large>() + allocated(size_of::<Big>()) + allocated(size_of::<Collection>())
+            }
+        }
+    }
+
     /// A small string of the old one's length is written over it, which saves fetching another allocation's memory.
     /// False if nothing was written. Nothing that the keyspace counts changes.
     #[inline]

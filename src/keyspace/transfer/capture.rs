@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
-use crate::keyspace::storage::{Bucket, Record, SubTable};
+use crate::keyspace::storage::{Bucket, Record, SCANNED, SubTable};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Position, SlotState};
 use crate::keyspace::transfer::export::BucketExport;
@@ -110,24 +110,17 @@ impl Captures {
 }
 
 impl Bucket {
-    /// § To be called before a record with this hash is inserted, changed or removed.
-    #[inline]
-    pub(in crate::keyspace) fn before_change(&mut self, hash: impl FnOnce(&Self) -> u32) {
-        if *self.is_scanned.get_mut() {
-            self.save_records(hash(self));
-        }
-    }
-
     /// § To be called before this database's tables are dropped or swapped.
     #[inline]
     pub(in crate::keyspace) fn before_losing_tables(&mut self) {
-        if *self.is_scanned.get_mut() {
+        if *self.hooks.get_mut() & SCANNED != 0 {
             self.hand_over_tables();
         }
     }
 
+    /// § To be called before a record with this hash is inserted, changed or removed in a scanned database.
     #[cold]
-    fn save_records(&self, hash: u32) {
+    pub(in crate::keyspace) fn save_records(&self, hash: u32) {
         let mut is_scanned = false;
         for Progress { scans, saved, saved_bytes, .. } in self.context.captures.0.lock().values_mut() {
             let Some(scan) = scans.get_mut(&(self.key_slot, self.database)).filter(|scan| scan.tables.is_none()) else {
@@ -144,7 +137,9 @@ impl Bucket {
                 }
             }
         }
-        self.is_scanned.store(is_scanned, Relaxed);
+        if !is_scanned {
+            self.hooks.fetch_and(!SCANNED, Relaxed);
+        }
     }
 
     #[cold]
@@ -156,7 +151,7 @@ impl Bucket {
                 progress.holds_tables |= self.size.bytes > SAVED_BYTES_MAX as u64;
             }
         }
-        self.is_scanned.store(false, Relaxed);
+        self.hooks.fetch_and(!SCANNED, Relaxed);
     }
 }
 
@@ -259,7 +254,7 @@ impl Progress {
             let origin = Origin { key_slot, database: database.database, position, state };
             // A scan reads from the bucket only while the database has tables.
             let tables = database.tables.is_empty().then(VecDeque::new);
-            database.is_scanned.fetch_or(tables.is_none(), Relaxed);
+            database.hooks.fetch_or(if tables.is_none() { SCANNED } else { 0 }, Relaxed);
             self.scans
                 .insert((key_slot, origin.database), Scan { origin, cursor: 0, changed: BTreeSet::new(), tables });
         }

@@ -117,5 +117,5 @@ fn replaced_values_are_written_out_before_the_rest_of_a_large_bucket() {
     assert!(written <= 48 && capture.progress(|progress| progress.saved_bytes) < STEP_BYTES);
     drop(capture);
     set(0);
-    assert!(source.read(KeySlot::of_key(b"b"), |bucket| !bucket.is_scanned.load(Relaxed)));
+    assert!(source.read(KeySlot::of_key(b"b"), |bucket| bucket.hooks.load(Relaxed) == 0));
 }

@@ -15,6 +15,7 @@ use crate::keyspace::{Keyspace, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::group::election::won;
+use crate::raft::group::indexer::Indexing;
 use crate::raft::group::liveness::Liveness;
 use crate::raft::group::read_rounds::ReadRounds;
 use crate::raft::lease::{Acks, LeaseGuard};
@@ -70,6 +71,7 @@ pub struct Group {
     pub(super) liveness: Arc<Liveness>,
     pub(super) memory: Arc<MemoryAccounts>,
     pub(crate) account: Arc<Account>,
+    pub(super) indexing: Arc<Indexing>,
     pub(super) read_index_wait: Duration,
     pub(super) read_rounds: ReadRounds,
     /// See `has_caught_up`.

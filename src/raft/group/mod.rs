@@ -9,6 +9,7 @@
 //! `waiting` and `watching` serve blocking commands and WATCH. `meta` is the group that holds the topology.
 //! `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a log that is kept in memory.
 //! `open_entry` is the direct path of a lone replica in memory.
+//! `indexer` keeps the search indexes, and `index_reads` runs searches on them.
 //! `control` and `meta_group` keep openraft's handle from the code outside `raft/`.
 //! `liveness` decides whether the deadlines of requests run. `inquiry` tells what has become of a forwarded call.
 //!
@@ -22,6 +23,7 @@
 //! | leadership | openraft's state; 20 ms, or 100 ms without a lease | keeps the lease and the clock | `leadership` |
 //! | maintenance | a timer | expires keys, takes snapshots | `maintenance` |
 //! | memory account | applied entries | updates the node's memory use | `maintenance` |
+//! | indexer | applied entries, searches | takes cuts for the search indexes, links vectors | `indexer` |
 //! | trimming | a growing log, a timer | drops applied entries of a log in memory | `trimming` |
 //! | read rounds | READONLY reads | asks the leader for a read index | `read_rounds` |
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `replica` |
@@ -34,6 +36,8 @@ mod fitting;
 mod following;
 mod handle;
 mod image;
+mod index_reads;
+mod indexer;
 mod inquiry;
 pub mod leader_transfer;
 mod leadership;
@@ -60,6 +64,7 @@ pub use election::LeaderSighting;
 #[cfg(test)]
 pub(crate) use election::RoleChanges;
 pub use handle::{Group, NoLeader, TransferError};
+pub(crate) use index_reads::{IndexFailure, IndexFigures};
 pub use leader_transfer::{Heir, Late, Leaderships};
 pub use liveness::OUTCOME_WAIT_MAX;
 pub use membership::{ChangeError, MembershipStatus};

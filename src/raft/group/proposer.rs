@@ -18,6 +18,8 @@ use crate::command::op::EntryFacts;
 use crate::keyspace::Time;
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
+use crate::raft::group::handle::Group;
+use crate::raft::group::indexer::Indexing;
 use crate::raft::group::open_entry::Opening;
 use crate::raft::group::overlay::Overlay;
 use crate::raft::group::room::RoomState;
@@ -71,6 +73,7 @@ pub struct Proposer {
     pub queue: mpsc::Receiver<Submission>,
     pub intake: watch::Receiver<Intake>,
     pub(super) evictor: Evictor,
+    pub(super) indexing: Arc<Indexing>,
     pub(super) room: RoomState,
     pub(super) overlay: Overlay,
     pub(super) opening: Opening,
@@ -155,8 +158,7 @@ async fn await_alarm(state: &GroupState) {
 
 impl Proposer {
     pub fn new(
-        state: Arc<GroupState>,
-        (raft, log): (GroupRaft, GroupLog),
+        group: &Group,
         queue: mpsc::Receiver<Submission>,
         intake: watch::Receiver<Intake>,
         space: Arc<Space>,
@@ -166,15 +168,16 @@ impl Proposer {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
         let (stamp, overlay, brief_from) = (Timestamp(i64::MIN), Overlay::default(), None);
         Self {
-            state,
-            raft,
+            state: group.state.clone(),
+            raft: group.raft.clone(),
             queue,
             intake,
             evictor,
+            indexing: group.indexing.clone(),
             room,
             overlay,
             opening: Opening::default(),
-            log,
+            log: group.log.clone(),
             brief_from,
             space,
             cycle,
@@ -209,6 +212,9 @@ impl Proposer {
                     self.close_entry().await;
                     continue;
                 }
+            }
+            if self.outruns_indexer() {
+                Box::pin(self.await_indexer()).await;
             }
             self.take_waiting();
             if !self.forming.is_full() {

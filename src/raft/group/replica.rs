@@ -26,6 +26,7 @@ use crate::raft::blocking::blocking_on_new_thread;
 use crate::raft::disk::SET_ASIDE;
 use crate::raft::group::election::{LeaderSighting, RoleChanges, won};
 use crate::raft::group::handle::Group;
+use crate::raft::group::indexer::keep_indexes;
 use crate::raft::group::leader_transfer::{Late, Leaderships};
 use crate::raft::group::leadership::LeadershipTask;
 use crate::raft::group::maintenance::{FoundingSlots, Upkeep, keep_account};
@@ -206,7 +207,7 @@ impl Replica {
         let handle = Arc::new(Group {
             state: state.clone(),
             raft: raft.clone(),
-            log: log.clone(),
+            log,
             queue,
             transfers,
             leads: leads_seen,
@@ -214,6 +215,7 @@ impl Replica {
             liveness: Arc::default(),
             memory: seed.memory.clone(),
             account: account.clone(),
+            indexing: Arc::default(),
             read_index_wait: seed.timers.election_max,
             read_rounds,
             caught_up: AtomicBool::new(false),
@@ -223,7 +225,7 @@ impl Replica {
         let mut tasks = JoinSet::new();
         let evictor = Evictor::new(seed.memory.clone(), account);
         let (space, cycle) = (seed.space.clone(), seed.cycle.clone());
-        let proposer = Proposer::new(state.clone(), (raft.clone(), log), queued, intake_seen, space, cycle, evictor);
+        let proposer = Proposer::new(&handle, queued, intake_seen, space, cycle, evictor);
         tasks.spawn_on(proposer.run(), runtime);
         let leadership = LeadershipTask {
             state,
@@ -296,6 +298,7 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     };
     tasks.spawn_on(upkeep.run(), runtime);
     tasks.spawn_on(keep_account(group.clone()), runtime);
+    tasks.spawn_on(keep_indexes(group.clone()), runtime);
 }
 
 /// The term of the stored vote, or 0 if there is none.

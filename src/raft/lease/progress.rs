@@ -67,6 +67,11 @@ impl Progress {
         self.entries.lock().applied
     }
 
+    /// Returns when an entry is applied after this call.
+    pub(crate) fn next_applied(&self) -> impl Future<Output = ()> {
+        self.applied.notified()
+    }
+
     /// Returns when `entry` is applied here.
     pub async fn reach(&self, entry: Option<LogId>) {
         loop {

@@ -47,7 +47,7 @@ pub struct Report {
 #[derive(Debug)]
 pub struct Account {
     pub state: Arc<GroupState>,
-    leads: watch::Receiver<bool>,
+    pub(in crate::raft) leads: watch::Receiver<bool>,
     /// The replica is replaying old entries, which do not advance the tick.
     pub is_replaying: AtomicBool,
     /// See `GroupUse::wanted_bytes`.
@@ -147,6 +147,11 @@ impl MemoryAccounts {
     /// This node's limit; 0 is none.
     pub fn limit_bytes(&self) -> u64 {
         if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
+    }
+
+    /// The data and indexes of this node's replicas.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
     }
 
     /// Half of `maxmemory-clients`, because the reply of a transaction or script is copied once.
@@ -283,7 +288,7 @@ impl MemoryAccounts {
 
 impl Account {
     fn bytes(&self) -> u64 {
-        self.state.keyspace.bytes()
+        self.state.used_bytes()
     }
 }
 
@@ -311,7 +316,8 @@ impl Books {
     fn group_use(&self, account: &Account, policy: Option<Policy>) -> GroupUse {
         let (group, counters) = (account.state.id, account.state.keyspace.counters());
         let evictable_keys = policy.map_or(0, |policy| policy.evictable_keys(&counters));
-        let evictable_bytes = (counters.bytes / counters.keys.max(1)).saturating_mul(evictable_keys);
+        let bytes = account.state.index_footprint.used_bytes(counters.bytes);
+        let evictable_bytes = (bytes / counters.keys.max(1)).saturating_mul(evictable_keys);
         let is_led = *account.leads.borrow();
         let (coldness, wanted_bytes) = if is_led {
             (*account.coldness.lock(), account.wanted_bytes.load(Relaxed))
@@ -320,7 +326,7 @@ impl Books {
             let newest = led.filter(|(_, held)| held.is_led).max_by_key(|(heard, _)| **heard);
             newest.map_or((None, 0), |(_, held)| (held.coldness, held.wanted_bytes))
         };
-        GroupUse { group, bytes: counters.bytes, evictable_bytes, coldness, wanted_bytes, is_led }
+        GroupUse { group, bytes, evictable_bytes, coldness, wanted_bytes, is_led }
     }
 
     /// Advances the tick by the data turned over since the last call. Evicted bytes count as well as new keys, because
@@ -329,8 +335,9 @@ impl Books {
         for (account, seen) in self.accounts.values_mut() {
             let before = std::mem::replace(seen, account.state.keyspace.turnover());
             if !account.is_replaying.load(Relaxed) {
-                self.turnover.created_bytes += seen.created_bytes.saturating_sub(before.created_bytes);
-                self.turnover.evicted_bytes += seen.evicted_bytes.saturating_sub(before.evicted_bytes);
+                let scale = account.state.index_footprint.scale();
+                self.turnover.created_bytes += scale.up(seen.created_bytes.saturating_sub(before.created_bytes));
+                self.turnover.evicted_bytes += scale.up(seen.evicted_bytes.saturating_sub(before.evicted_bytes));
             }
         }
         let tick_bytes = (capacity_bytes / TICKS_PER_CAPACITY).max(1);

@@ -27,7 +27,7 @@ pub struct Evictor {
 pub struct Evictions {
     /// `None` if there are no victims.
     pub chunk: Option<Chunk>,
-    /// The victims' current size.
+    /// The victims' current size, with their share of the search indexes.
     pub bytes: u64,
     victims: Vec<KeyAddress>,
 }
@@ -59,7 +59,8 @@ impl Evictor {
         let state = &self.account.state;
         let Some(policy) = self.memory.policy().filter(|_| bytes > 0) else { return Evictions::default() };
         let clock = state.clock.now(Boottime::now()).max(state.stamp());
-        let victims = self.picker.pick(&state.keyspace, policy, clock, bytes);
+        let scale = state.index_footprint.scale();
+        let victims = self.picker.pick(&state.keyspace, policy, clock, scale.down(bytes));
         if victims.is_empty() {
             return Evictions::default();
         }
@@ -72,7 +73,7 @@ impl Evictor {
         }
         Evictions {
             chunk: Some(chunk),
-            bytes: victims.iter().map(|victim| victim.bytes).sum(),
+            bytes: scale.up(victims.iter().map(|victim| victim.bytes).sum()),
             victims: victims.iter().map(|victim| victim.address).collect(),
         }
     }

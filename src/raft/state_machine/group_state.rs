@@ -15,6 +15,7 @@ use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
 use crate::keyspace::{Change, Keyspace};
 use crate::metrics::GroupMetrics;
 use crate::raft::batch::Origin;
+use crate::raft::indexing::Footprint;
 use crate::raft::lease::{LeaseCell, Progress};
 use crate::raft::log::ReplicaMarks;
 use crate::raft::outcomes::{Fences, OutcomeTable};
@@ -32,10 +33,12 @@ pub struct GroupState {
     pub replica: ReplicaId,
     pub origin: Origin,
     pub keyspace: Keyspace,
+    /// The memory of the search indexes. Not replicated.
+    pub(crate) index_footprint: Footprint,
     pub clock: GroupClock,
     pub lease: Arc<LeaseCell>,
     pub progress: Arc<Progress>,
-    /// One permit, held while an entry is applied or a backup takes its image.
+    /// One permit, held while an entry is applied, a backup takes its image or the indexer takes a cut.
     pub apply_turn: Semaphore,
     pub pending: Pending,
     pub outcomes: OutcomeTable,
@@ -125,6 +128,7 @@ impl GroupState {
             replica,
             origin: Origin { replica: replica.0, nonce },
             keyspace,
+            index_footprint: Footprint::default(),
             clock: GroupClock::default(),
             lease: Arc::default(),
             progress: Arc::default(),
@@ -173,6 +177,11 @@ impl GroupState {
         if level > self.level.load(Ordering::Relaxed) {
             self.level.fetch_max(level, Ordering::Relaxed);
         }
+    }
+
+    /// § What `maxmemory` counts of this replica: its data and its search indexes.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.index_footprint.used_bytes(self.keyspace.bytes())
     }
 
     /// The last stamp applied.

@@ -241,7 +241,8 @@ impl Coordinator {
     }
 
     /// Finds and announces the *late* replicas on this node: those that have not yet applied what their log held at the
-    /// previous call, or at their start. No leadership should be transferred to them.
+    /// previous call, or at their start, or that are building a search index. No leadership should be transferred to
+    /// them.
     pub(super) fn look_for_late(&mut self) {
         let topology = self.replication.replicas.topology();
         let groups = topology.replicas_on(self.replication.replicas.node()).map(|(group, _)| group);
@@ -257,7 +258,7 @@ impl Coordinator {
     fn is_late(&self, group: GroupId) -> bool {
         let has_applied = |(_, replica): &(ReplicaId, Replica)| {
             let state = replica.group.state();
-            state.has_replayed() && state.applied_id() >= replica.held
+            state.has_replayed() && state.applied_id() >= replica.held && !replica.group.has_stale_index()
         };
         !self.replicas.get(&group).is_some_and(has_applied)
     }

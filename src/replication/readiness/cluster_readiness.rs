@@ -100,7 +100,7 @@ impl Readiness {
             Some(group) if self.replicas.space().refuses(group.id()) => Err(NotReady::AwaitsSpace(group.id())),
             Some(group) if group.state().has_replayed() => Err(NotReady::CatchingUp(group.id())),
             Some(group) => Err(NotReady::Replaying(group.id())),
-            None => unvoted.map_or(Ok(()), |group| Err(NotReady::NoVote(group))),
+            None => unvoted.map_or_else(|| self.check_first_indexes(), |group| Err(NotReady::NoVote(group))),
         }
     }
 }

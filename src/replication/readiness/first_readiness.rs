@@ -17,12 +17,18 @@ pub(super) struct FirstReadiness {
     /// replica keeps its vote until its successor has one.
     first_later_replica: ReplicaId,
     has_votes: AtomicBool,
+    has_indexed: AtomicBool,
     has_passed: AtomicBool,
 }
 
 impl FirstReadiness {
     pub fn new(at_start: &Topology) -> Self {
-        Self { first_later_replica: at_start.next_replica_id(), has_votes: false.into(), has_passed: false.into() }
+        Self {
+            first_later_replica: at_start.next_replica_id(),
+            has_votes: false.into(),
+            has_indexed: false.into(),
+            has_passed: false.into(),
+        }
     }
 
     pub fn has_passed(&self) -> bool {
@@ -62,6 +68,19 @@ impl Readiness {
     fn is_meta_whole(&self, topology: &Topology) -> bool {
         let Some(meta) = self.meta.group() else { return true };
         meta.settled_voter_nodes().is_some_and(|voters| voters.iter().all(|node| topology.node(*node).is_some()))
+    }
+
+    /// Fails while a replica builds its search indexes, whose searches would wait if the next node's leaderships moved
+    /// here. § It never fails once it has passed, so that a new index does not make a ready node unready.
+    pub(super) fn check_first_indexes(&self) -> Result<(), NotReady> {
+        let has_indexed = &self.first_readiness.has_indexed;
+        if !has_indexed.load(Ordering::Relaxed)
+            && let Some(group) = self.replicas.groups().iter().find(|group| group.has_stale_index())
+        {
+            return Err(NotReady::Indexing(group.id()));
+        }
+        has_indexed.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Fails while this node lacks a link that it needs once another node stops: to a live voter of one of its groups,

@@ -48,6 +48,7 @@ impl Readiness {
         }
         if is_first {
             self.check_first_links()?;
+            self.check_first_indexes()?;
             self.first_readiness.pass();
         }
         Ok(())

@@ -29,6 +29,8 @@ pub(crate) enum NotReady {
     CatchingUp(GroupId),
     #[error("the replica of group {0} is catching up with its leader, and does not vote yet")]
     CatchingUpWithoutVote(GroupId),
+    #[error("the replica of group {0} is building its search indexes")]
+    Indexing(GroupId),
     #[error("the new replica of group {0} does not vote yet")]
     NoVote(GroupId),
     #[error("this node has no connection to {name} yet")]

@@ -14,9 +14,9 @@ pub(in crate::replication) const MEASURE_INTERVAL: Duration = Duration::from_mil
 const BUFFER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 impl Replicas {
-    /// The memory used by the data of all local replicas, leaders and followers alike, and the limit on it.
+    /// The memory used by the data and indexes of all local replicas, leaders and followers alike, and the limit on it.
     pub fn memory(&self) -> NodeMemory {
-        let used_bytes = self.groups().iter().map(|group| group.keyspace().counters().bytes).sum();
+        let used_bytes = self.groups().iter().map(|group| group.used_bytes()).sum();
         NodeMemory { used_bytes, max_bytes: self.parameters.tunables().maxmemory_bytes }
     }
 

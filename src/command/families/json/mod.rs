@@ -8,6 +8,7 @@
 //! | `plan` | checking all of a write's changes before the first is made |
 //! | `peak` | bounds of the memory of writes |
 //! | `render` | values as replies |
+//! | `indexed` | values for search indexes |
 //! | `get`, `inspect`, `set`, `merge`, `remove`, `scalars`, `arrays` | the commands |
 
 mod arrays;
@@ -17,6 +18,7 @@ mod compare;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod get;
+mod indexed;
 mod inspect;
 mod merge;
 mod parser;
@@ -35,6 +37,7 @@ mod work;
 
 use crate::command::spec::Family;
 
+pub use indexed::IndexedPath;
 pub use parser::PATH_BYTES_MAX;
 pub use work::Extent;
 

@@ -426,7 +426,7 @@ fn groups(shared: &Shared) -> Vec<GroupFigures> {
             applied_index: group.applied_index(),
             keys: counters.keys,
             databases: std::array::from_fn(|database| group.keyspace().key_counts(database as u8)),
-            keyspace_bytes: counters.bytes,
+            keyspace_bytes: group.used_bytes(),
             expired: counters.expired,
             expired_fields: group.keyspace().expired_field_count(),
             evicted: counters.evicted,

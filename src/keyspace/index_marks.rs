@@ -1,0 +1,148 @@
+//! Marks that tell the search indexes what has changed in database 0. Hot path while there is an index.
+//!
+//! A changed key with an indexed prefix is *dirty*. A bucket is *stale* as a whole after a flush, a swap or a change of
+//! ownership, or when too many keys are dirty. `raft/indexing/` takes the marks and reads the keys (`kept.rs`). Marks
+//! are not replicated, and nothing that is replicated depends on them.
+//!
+//! § Marking is switched on in each bucket, not in the shared context. A detached bucket (`Entry::detach`) has the same
+//! context, and its changes are not changes of the keyspace.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use ahash::RandomState;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::keyspace::results::Key;
+use crate::keyspace::storage::{Bucket, INDEXED, Record};
+use crate::keyspace::store::Keyspace;
+use crate::keyspace::terms::SlotState;
+use crate::slot::KeySlot;
+
+/// Beyond either limit, a change makes its bucket stale instead of its key dirty.
+pub(crate) const DIRTY_KEYS_MAX: usize = 32 << 10;
+const DIRTY_BYTES_MAX: usize = 64 << 20;
+/// A value counts for at most this many bytes, since the versions of a large value share most of their memory.
+const VALUE_BYTES_MAX: usize = 1 << 20;
+
+/// Its lock is taken after the buckets' locks.
+#[derive(Debug)]
+pub(super) struct IndexMarks {
+    marked: Mutex<Marked>,
+    count: AtomicU64,
+    dirty_count: AtomicUsize,
+    dirty_bytes: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Marked {
+    /// Sorted, and none starts with another.
+    prefixes: Vec<Bytes>,
+    dirty: HashMap<Key, KeySlot, RandomState>,
+    stale: BTreeSet<KeySlot>,
+}
+
+/// The marks that were set since they were last taken.
+#[derive(Debug)]
+pub(crate) struct TakenMarks {
+    /// [`Keyspace::mark_count`] after the last of these marks.
+    pub count: u64,
+    pub dirty: Vec<(Key, KeySlot)>,
+    pub stale: BTreeSet<KeySlot>,
+}
+
+/// The dirty keys that wait to be taken.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Backlog {
+    pub key_count: usize,
+    /// Their size when they were marked.
+    pub bytes: usize,
+}
+
+impl IndexMarks {
+    pub fn new(hasher: RandomState) -> Self {
+        let marked = Marked { prefixes: Vec::new(), dirty: HashMap::with_hasher(hasher), stale: BTreeSet::new() };
+        Self { marked: Mutex::new(marked), count: 0.into(), dirty_count: 0.into(), dirty_bytes: 0.into() }
+    }
+}
+
+impl Keyspace {
+    /// From now on, marks the changes of the keys with these prefixes. No prefixes switch marking off.
+    pub(crate) fn set_indexed_prefixes(&self, mut prefixes: Vec<Bytes>) {
+        prefixes.sort();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+        let is_on = !prefixes.is_empty();
+        let was_on = !std::mem::replace(&mut self.context.index_marks.marked.lock().prefixes, prefixes).is_empty();
+        if is_on != was_on {
+            for cell in &self.cells {
+                cell.bucket.read().hooks.fetch_xor(INDEXED, Relaxed);
+            }
+        }
+    }
+
+    /// The number of marks so far. § Each mark raises it under the bucket's lock, so it covers every change that a
+    /// client may know of. The applied index does not: a chunk is answered before its entry counts as applied.
+    pub(crate) fn mark_count(&self) -> u64 {
+        self.context.index_marks.count.load(Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn index_backlog(&self) -> Backlog {
+        let marks = &self.context.index_marks;
+        Backlog { key_count: marks.dirty_count.load(Relaxed), bytes: marks.dirty_bytes.load(Relaxed) }
+    }
+
+    /// No op may be applied until the caller has read the marked keys.
+    pub(crate) fn take_marks(&self) -> TakenMarks {
+        let marks = &self.context.index_marks;
+        let mut marked = marks.marked.lock();
+        marks.dirty_count.store(0, Relaxed);
+        marks.dirty_bytes.store(0, Relaxed);
+        let dirty: Vec<_> = marked.dirty.drain().collect();
+        // Draining takes time by the capacity, which one burst must not raise for good.
+        marked.dirty.shrink_to(4 * dirty.len());
+        TakenMarks { count: marks.count.load(Relaxed), dirty, stale: std::mem::take(&mut marked.stale) }
+    }
+}
+
+impl Bucket {
+    /// § A change of ownership makes even an empty bucket stale, so that a search waits for a cut that knows of it.
+    pub(super) fn set_state(&mut self, state: SlotState) {
+        if std::mem::replace(&mut self.state, state) != state {
+            self.mark_stale();
+        }
+    }
+
+    /// § To be called whenever this database's keys are replaced without `before_change`.
+    pub(super) fn mark_stale(&mut self) {
+        if *self.hooks.get_mut() & INDEXED != 0 {
+            let marks = &self.context.index_marks;
+            let mut marked = marks.marked.lock();
+            marked.stale.insert(self.key_slot);
+            marks.count.fetch_add(1, Release);
+        }
+    }
+
+    /// A bucket that is not owned needs no marks, because it turns stale when it becomes owned.
+    pub(super) fn mark_dirty(&self, record: &Record) {
+        let (marks, key) = (&self.context.index_marks, record.key());
+        let mut marked = marks.marked.lock();
+        let candidates = &marked.prefixes[..marked.prefixes.partition_point(|prefix| **prefix <= *key)];
+        if self.state != SlotState::Owned || !candidates.last().is_some_and(|prefix| key.starts_with(prefix)) {
+            return;
+        }
+        if !marked.dirty.contains_key(key) {
+            let bytes = marks.dirty_bytes.load(Relaxed);
+            if marked.dirty.len() < DIRTY_KEYS_MAX && bytes < DIRTY_BYTES_MAX {
+                marked.dirty.insert(Key::from_slice(key), self.key_slot);
+                marks.dirty_count.store(marked.dirty.len(), Relaxed);
+                marks.dirty_bytes.store(bytes + record.memory_bytes().min(key.len() + VALUE_BYTES_MAX), Relaxed);
+            } else {
+                marked.stale.insert(self.key_slot);
+            }
+        }
+        marks.count.fetch_add(1, Release);
+    }
+}
