@@ -8,7 +8,7 @@ pub(crate) trait Content: Send + Sync + 'static {
     /// A hash field, or the matches of a JSON path. `None` if there is no such field or no match.
     fn value(&self, identifier: &[u8]) -> Option<FieldValue>;
 
-    /// The value as RETURN and LOAD show it. A JSON string is bare, and any other JSON value is JSON text.
+    /// The value as RETURN and LOAD show it. A JSON string is bare, a boolean is 1 or 0, and the rest is JSON text.
     fn shown(&self, identifier: &[u8]) -> Option<Bytes>;
 
     /// A hash's fields, or the single pair of `$` and the JSON document.

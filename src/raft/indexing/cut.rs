@@ -138,10 +138,7 @@ impl Cutter {
 
     fn define(&mut self, keyspace: &Keyspace, definitions: &Definitions, owned: &SlotSet) {
         self.indexes.retain(|id, _| definitions.contains_key(id));
-        let mut prefixes = Vec::new();
         for (id, definition) in definitions {
-            prefixes.extend(definition.prefixes.iter().cloned());
-            prefixes.extend(definition.covers(b"").then(Bytes::new));
             self.indexes.entry(*id).or_insert_with(|| Tracked {
                 definition: definition.clone(),
                 ledger: Arc::new(Ledger::new(definition, keyspace.member_hasher())),
@@ -149,7 +146,7 @@ impl Cutter {
                 begun: None,
             });
         }
-        keyspace.set_indexed_prefixes(prefixes);
+        keyspace.set_indexed_prefixes(definitions.values().flat_map(|one| one.prefixes.clone()).collect());
     }
 }
 
