@@ -13,7 +13,7 @@ use crate::keyspace::terms::KeyAddress;
 use crate::slot::KeySlot;
 
 /// One version of a key. It shares the keyspace's memory, unless it is tiny.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct KeptRecord {
     record: Record,
     key_slot: KeySlot,
@@ -88,6 +88,10 @@ impl KeptRecord {
     /// When the key or one of its fields expires, whichever is earlier.
     pub fn next_expiry(&self) -> Option<Timestamp> {
         self.record.next_expiry()
+    }
+
+    pub fn has_expiring_fields(&self) -> bool {
+        self.record.big_collection().and_then(Collection::next_expiry).is_some()
     }
 
     /// The memory of the key in the keyspace.

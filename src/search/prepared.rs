@@ -63,6 +63,11 @@ impl<C: Content> Prepared<C> {
         let fields = definition.fields.iter().map(prepare).collect();
         Self { key, content, fields, text }
     }
+
+    /// The content, if a value does not fit its field and the index will not keep it.
+    pub(crate) fn unfit_content(&self) -> Option<&C> {
+        self.fields.is_none().then_some(&self.content)
+    }
 }
 
 impl Entries {

@@ -67,12 +67,21 @@ impl Ledger {
 impl KeyContent {
     /// § The content lacks the fields that are due at `stamp`, and there is none if the key is due.
     pub(super) fn new(record: KeptRecord, stamp: Timestamp, ledger: &Arc<Ledger>) -> Option<Self> {
-        let content = Self { record: record.without_due(stamp, ledger.hasher)?, ledger: ledger.clone() };
+        Some(Self::listed(record.without_due(stamp, ledger.hasher)?, ledger))
+    }
+
+    /// A second content of this version, if one of its fields expires.
+    pub(super) fn copy_if_fields_expire(&self) -> Option<Self> {
+        self.record.has_expiring_fields().then(|| Self::listed(self.record.clone(), &self.ledger))
+    }
+
+    fn listed(record: KeptRecord, ledger: &Arc<Ledger>) -> Self {
+        let content = Self { record, ledger: ledger.clone() };
         ledger.bytes.fetch_add(content.bytes(), Relaxed);
         if let Some(expiry) = content.expiry() {
             *ledger.expiries.lock().entry(expiry).or_default() += 1;
         }
-        Some(content)
+        content
     }
 
     fn expiry(&self) -> Option<Expiry> {

@@ -56,7 +56,7 @@ pub(super) struct IndexCut {
     pub id: IndexId,
     pub definition: Arc<Definition>,
     pub ledger: Arc<Ledger>,
-    /// The buckets that lose their documents, before anything else is done.
+    /// The buckets that lose their documents before anything else is done, in ascending order.
     pub cleared: Vec<KeySlot>,
     pub removed: Vec<Bytes>,
     pub records: Vec<KeptRecord>,

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::clock::Timestamp;
 use crate::raft::indexing::content::{KeyContent, Ledger};
 use crate::raft::indexing::cut::{Cut, Extent, IndexCut, IndexId};
 use crate::search::{Index, IndexStats, Prepared};
-use crate::slot::SlotSet;
+use crate::slot::{KeySlot, SlotSet};
 
 /// The steps of upkeep that one call takes for each index.
 const UPKEEP_STEPS_MAX: usize = 32;
@@ -27,6 +28,9 @@ pub(crate) struct Indexes {
 struct Held {
     index: Index<KeyContent>,
     ledger: Arc<Ledger>,
+    /// The hashes that a value keeps out of the index, and that have an expiring field. § They stay in the ledger,
+    /// because that value may be the one that expires.
+    unfit: BTreeMap<Bytes, KeyContent>,
     view: View,
 }
 
@@ -81,12 +85,9 @@ impl Indexes {
         let mut held = self.held.write();
         let mut dropped = std::mem::take(&mut *held);
         for (part, documents) in cut.parts.into_iter().zip(prepared) {
-            let mut index = dropped.remove(&part.id).map_or_else(|| Index::new(part.definition), |held| held.index);
-            part.cleared.into_iter().for_each(|key_slot| index.remove_key_slot(key_slot));
-            part.removed.iter().for_each(|key| index.remove(key));
-            documents.into_iter().for_each(|document| index.put(document));
-            let view = View { extent: part.extent, next_expiry: part.ledger.next_expiry() };
-            held.insert(part.id, Held { index, ledger: part.ledger, view });
+            let (id, mut one) = (part.id, dropped.remove(&part.id).unwrap_or_else(|| Held::new(&part)));
+            one.enter(part, documents);
+            held.insert(id, one);
         }
         self.publish(&held);
         drop(held);
@@ -147,13 +148,39 @@ impl Indexes {
     }
 
     fn publish(&self, held: &BTreeMap<IndexId, Held>) {
-        let status_of = |Held { index, ledger, view }: &Held| Status {
+        let status_of = |Held { index, ledger, view, .. }: &Held| Status {
             view: *view,
             stats: index.stats(),
             bytes: index.bytes() + ledger.bytes(),
         };
         let statuses = held.iter().map(|(id, held)| (*id, status_of(held))).collect();
         *self.statuses.lock() = statuses;
+    }
+}
+
+impl Held {
+    fn new(part: &IndexCut) -> Self {
+        let view = View { extent: part.extent, next_expiry: None };
+        Self { index: Index::new(part.definition.clone()), ledger: part.ledger.clone(), unfit: BTreeMap::new(), view }
+    }
+
+    fn enter(&mut self, part: IndexCut, documents: Vec<(Bytes, Prepared<KeyContent>)>) {
+        if !part.cleared.is_empty() {
+            part.cleared.iter().for_each(|key_slot| self.index.remove_key_slot(*key_slot));
+            self.unfit.retain(|key, _| part.cleared.binary_search(&KeySlot::of_key(key)).is_err());
+        }
+        for key in &part.removed {
+            self.index.remove(key);
+            self.unfit.remove(key);
+        }
+        for (key, document) in documents {
+            match document.unfit_content().and_then(KeyContent::copy_if_fields_expire) {
+                Some(content) => self.unfit.insert(key, content),
+                None => self.unfit.remove(&key),
+            };
+            self.index.put(document);
+        }
+        self.view = View { extent: part.extent, next_expiry: self.ledger.next_expiry() };
     }
 }
 
@@ -188,12 +215,12 @@ impl std::fmt::Debug for Held {
 }
 
 /// Turns the part's records into documents. A key that is due at `stamp` joins the removed keys.
-fn prepare(part: &mut IndexCut, stamp: Timestamp) -> Vec<Prepared<KeyContent>> {
+fn prepare(part: &mut IndexCut, stamp: Timestamp) -> Vec<(Bytes, Prepared<KeyContent>)> {
     let mut documents = Vec::with_capacity(part.records.len());
     for record in std::mem::take(&mut part.records) {
         let key = record.shared_key();
         match KeyContent::new(record, stamp, &part.ledger) {
-            Some(content) => documents.push(Prepared::new(&part.definition, key, content)),
+            Some(content) => documents.push((key.clone(), Prepared::new(&part.definition, key, content))),
             None => part.removed.push(key),
         }
     }
