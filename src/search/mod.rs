@@ -14,6 +14,8 @@ mod error;
 mod evaluate;
 mod execute;
 mod field;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 mod geo;
 mod id_set;
 mod index;
@@ -30,6 +32,8 @@ mod query;
 mod reply;
 mod request;
 mod scoring;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod vector;
 
@@ -39,6 +43,8 @@ pub(crate) use aggregate::{Aggregation, CursorOptions, Table};
 pub(crate) use content::{Content, FieldValue, JsonValue};
 pub(crate) use definition::{Definition, KeyType};
 pub(crate) use error::SearchError;
+#[cfg(any(test, fuzzing))]
+pub(crate) use fuzzing::check_query;
 pub(crate) use index::{Index, Upkeep};
 pub(crate) use part::{Budget, IndexStats, Part, Row};
 pub(crate) use prepared::Prepared;

@@ -1,0 +1,70 @@
+//! The fuzz target of the query parser, and the content that it shares with the engine's tests.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Budget, Content, Definition, FieldValue, Index, Prepared, Request};
+use crate::protocol::{Protocol, Reply};
+use crate::slot::SlotSet;
+
+const SCHEMA: &str = "index SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
+                      v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
+const DOCUMENTS: [(&str, &str); 3] = [
+    ("a", "t=running dogs of the street;u=dog;g=red,dark blue;n=1;p=13.4,52.5;v=ab"),
+    ("b", "t=a dog runs;g=red;n=-2.5;v=ba"),
+    ("c", "t=;u=street dogs;p=-179.9,0"),
+];
+
+/// A key's values by identifier.
+#[derive(Debug, Clone)]
+pub(super) struct Fields(pub Vec<(Bytes, FieldValue)>);
+
+impl Fields {
+    /// Reads a hash that is written as `name=value;name=value`.
+    pub(super) fn hash(text: &str) -> Self {
+        let pairs = text.split(';').filter_map(|pair| pair.split_once('='));
+        Self(pairs.map(|(name, value)| (name.to_owned().into(), FieldValue::Bytes(value.to_owned().into()))).collect())
+    }
+}
+
+impl Content for Fields {
+    fn value(&self, identifier: &[u8]) -> Option<FieldValue> {
+        self.0.iter().find(|(name, _)| name == identifier).map(|(_, value)| value.clone())
+    }
+
+    fn shown(&self, identifier: &[u8]) -> Option<Bytes> {
+        self.value(identifier).map(|value| match value {
+            FieldValue::Bytes(bytes) => bytes,
+            FieldValue::Json(matches) => format!("{matches:?}").into(),
+        })
+    }
+
+    fn all(&self) -> Vec<(Bytes, Bytes)> {
+        self.0.iter().filter_map(|(name, _)| Some((name.clone(), self.shown(name)?))).collect()
+    }
+}
+
+/// Takes the input's lines as the words of FT.CREATE, and as a query and its options in both dialects. A definition is
+/// refused or survives being stored. A query is refused or runs, with no more rows than matches and no score of NaN.
+pub(crate) fn check_query(input: &[u8]) {
+    let words: Vec<&[u8]> = input.split(|&byte| byte == b'\n').collect();
+    if let Ok(definition) = Definition::parse(&words) {
+        let stored = definition.to_words();
+        assert_eq!(Definition::parse(&stored.iter().map(|word| &word[..]).collect::<Vec<_>>()), Ok(definition));
+    }
+    let schema: Vec<_> = SCHEMA.split(' ').map(str::as_bytes).collect();
+    let definition = Arc::new(Definition::parse(&schema).expect("the schema is valid"));
+    let mut index = Index::new(definition.clone());
+    for (key, fields) in DOCUMENTS {
+        index.put(Prepared::new(&definition, key.into(), Fields::hash(fields)));
+    }
+    for (dialect, protocol) in [("1", Protocol::Resp2), ("2", Protocol::Resp3)] {
+        let options = ["DIALECT", dialect, "PARAMS", "4", "v", "aa", "x", "2"].map(str::as_bytes);
+        let Ok(request) = Request::parse(&definition, &[&words[..1], &options, &words[1..]].concat()) else { continue };
+        let Ok(part) = index.search(&request, &SlotSet::ALL, &Budget { is_over: &|| false }) else { continue };
+        assert!(part.rows.len() as u64 <= part.total && part.total <= DOCUMENTS.len() as u64);
+        assert!(part.rows.iter().all(|row| !row.score.is_nan()));
+        request.reply(&request.merge(vec![part]), &mut Reply::new(protocol));
+    }
+}

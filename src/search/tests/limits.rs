@@ -1,0 +1,97 @@
+//! The bounds on a query's size, time and cost, and on an index's memory.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::random::simulated::Chance;
+use crate::search::{FieldValue, check_query};
+
+const SCHEMA: &str = "i SCHEMA t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
+
+fn numbered(count: usize) -> Index<Fields> {
+    let mut index = index_of(SCHEMA, &[]);
+    for number in 0..count {
+        put(&mut index, &number.to_string(), Fields::hash(&format!("t=one one w{number};g=all,g{number};n={number}")));
+    }
+    index
+}
+
+#[test]
+fn an_oversized_query_is_refused() {
+    let index = index_of(SCHEMA, &[("a", "t=x")]);
+    for (query, options, expected) in [
+        ("(".repeat(100_000), "", "128 levels of nesting in a query"),
+        ("-".repeat(100_000), "", "128 levels of nesting in a query"),
+        ("x ".repeat(20_000), "", "16384 terms and operators in a query"),
+        (format!("@g:{{{}x}}", "x|".repeat(70_000)), "", "65536 tags in a query"),
+        ("x".repeat(5 << 20), "", "4194304 bytes in a query and its parameters"),
+        (format!("%{}%", "x".repeat(300)), "", "256 bytes in a fuzzy word, an infix or a wildcard pattern"),
+        ("@v:[VECTOR_RANGE 1 $v] ".repeat(17), "", "16 vector ranges in a query"),
+        ("*=>[KNN 1000001 @v $v]".to_owned(), "", "1000000 neighbours in a KNN query"),
+        ("*".to_owned(), "LIMIT 1 1000000", "1000000 results in LIMIT, including the offset"),
+    ] {
+        let options = format!("{options} PARAMS 2 v a DIALECT 2");
+        assert_eq!(outcome(&index, &query, &options), format!("Limit exceeded: at most {expected}"));
+    }
+    let deepest = format!("{}x{}", "(y | x ".repeat(127), ")=>{$weight: 2}".repeat(127));
+    assert_eq!(outcome(&index, &deepest, "DIALECT 2"), "a");
+}
+
+#[test]
+fn too_many_expansions_or_result_bytes_are_an_error_and_not_a_partial_answer() {
+    let mut index = numbered(1001);
+    let expansions = "Limit exceeded: at most 100000 words and tags that a query expands to";
+    assert_eq!(outcome(&index, &"w* ".repeat(100), ""), expansions);
+    let large = Fields(vec![("x".into(), FieldValue::Bytes(Bytes::from(vec![0; 1 << 20])))]);
+    (0..128).for_each(|number| put(&mut index, &format!("large{number}"), large.clone()));
+    let bytes = "Limit exceeded: at most 134217728 bytes in the results of one group";
+    assert_eq!(outcome(&index, "-@g:{all}", "LIMIT 0 128"), bytes);
+    assert_eq!(search(&index, "-@g:{all}", "LIMIT 0 127").unwrap().rows.len(), 127);
+}
+
+#[test]
+fn only_a_query_with_many_matches_takes_enough_steps_to_time_out() {
+    let index = numbered(5000);
+    for (query, is_long) in [
+        ("@g:{g7}", false),
+        ("@n:[0 inf] @g:{all} one @g:{g7}", false),
+        ("*", true),
+        ("@n:[0 inf]", true),
+        ("*zz", true),
+        ("\"one one one\"", true),
+    ] {
+        let was_asked = Cell::new(false);
+        let budget = Budget { is_over: &|| !was_asked.replace(true) };
+        let outcome = index.search(&request(&index, query, "").unwrap(), &SlotSet::ALL, &budget);
+        assert_eq!(outcome.map(|part| part.total), if is_long { Err(SearchError::Timeout) } else { Ok(1) }, "{query}");
+    }
+}
+
+#[test]
+fn removals_return_the_memory() {
+    let (empty_bytes, mut index) = (numbered(0).bytes(), numbered(2000));
+    let full_bytes = index.bytes();
+    put(&mut index, "7", Fields::hash("t=one one w7;g=all,g7;n=7;other=1"));
+    assert_eq!(index.bytes(), full_bytes);
+    (0..2000).filter(|number| number % 10 != 9).for_each(|number| index.remove(number.to_string().as_bytes()));
+    assert!(index.bytes() < full_bytes / 7, "{} of {full_bytes}", index.bytes());
+    (0..2000).for_each(|number| index.remove(number.to_string().as_bytes()));
+    assert_eq!(index.bytes(), empty_bytes);
+}
+
+#[test]
+fn random_sequences_of_query_pieces_never_panic() {
+    let pieces: Vec<&str> =
+        r#"( ) { } [ ] | - ~ * % " ' \ : ; , . $ @ => @t: @g:{ @n:[ @n> @v:[VECTOR_RANGE =>[KNN @v $v
+        $x =>{$weight: =>{$slop: ismissing(@g) w' dog the é 1 -1.5 inf"#
+            .split_whitespace()
+            .chain([" ", " ", "\n"])
+            .collect();
+    let mut chance = Chance(72);
+    for _ in 0..1500 {
+        let query: String = (0..chance.below(9)).map(|_| pieces[chance.below(pieces.len() as u64) as usize]).collect();
+        check_query(query.as_bytes());
+    }
+}

@@ -1,0 +1,104 @@
+//! The replies, byte for byte.
+
+use super::*;
+use crate::protocol::{Protocol, Reply};
+use crate::search::IndexStats;
+use crate::search::reply::distance_text;
+
+/// The reply with blanks for its line ends, and without the lengths of its bulk strings.
+fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
+    let mut reply = Reply::new(protocol);
+    write(&mut reply);
+    let text = String::from_utf8_lossy(&reply.take()).into_owned();
+    let is_length = |line: &str| line.strip_prefix('$').is_some_and(|length| length.parse::<usize>().is_ok());
+    text.lines().filter(|line| !is_length(line)).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_search_has_the_shape_of_redis_in_both_protocols() {
+    let schema = "i SCHEMA colour AS g TAG v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
+    let index = index_of(schema, &[("k", "colour=red;v=c")]);
+    for (query, options, resp2, results) in [
+        ("*", "", "*3 :1 k *4 colour red v c", "*1 %3 +id k +extra_attributes %2 colour red v c +values *0"),
+        ("*", "NOCONTENT", "*2 :1 k", "*1 %2 +id k +values *0"),
+        ("*", "RETURN 0 WITHSCORES", "*3 :1 k 1", "*1 %3 +id k +score ,1 +values *0"),
+        ("*", "LIMIT 0 0", "*1 :1", "*0"),
+        ("*", "RETURN 1 absent", "*3 :1 k *0", "*1 %3 +id k +extra_attributes %0 +values *0"),
+        (
+            "*",
+            "RETURN 5 g g colour AS c",
+            "*3 :1 k *4 g red c red",
+            "*1 %3 +id k +extra_attributes %2 g red c red +values *0",
+        ),
+        (
+            "*=>[KNN 1 @v $v]",
+            "",
+            "*3 :1 k *6 __v_score 4 colour red v c",
+            "*1 %3 +id k +extra_attributes %3 __v_score 4 colour red v c +values *0",
+        ),
+        (
+            "*=>[KNN 1 @v $v AS d]",
+            "RETURN 2 g d",
+            "*3 :1 k *4 d 4 g red",
+            "*1 %3 +id k +extra_attributes %2 d 4 g red +values *0",
+        ),
+        (
+            "*=>[KNN 1 @v $v AS d]",
+            "RETURN 1 g",
+            "*3 :1 k *2 g red",
+            "*1 %3 +id k +extra_attributes %1 g red +values *0",
+        ),
+    ] {
+        let options = format!("{options} PARAMS 2 v a DIALECT 2");
+        let (request, part) = (request(&index, query, &options).unwrap(), search(&index, query, &options).unwrap());
+        assert_eq!(written(Protocol::Resp2, |reply| request.reply(&part, reply)), resp2);
+        assert_eq!(
+            written(Protocol::Resp3, |reply| request.reply(&part, reply)),
+            format!("%5 +attributes *0 +format +STRING +results {results} +total_results :1 +warning *0")
+        );
+    }
+}
+
+#[test]
+fn info_gives_the_schema_back_in_the_order_that_libraries_read() {
+    let definition = definition(
+        "i ON JSON PREFIX 1 p: STOPWORDS 1 x SCHEMA $.t AS t TEXT NOSTEM SORTABLE $.g AS g TAG SEPARATOR | \
+         $.v AS v VECTOR HNSW 6 TYPE FLOAT32 DIM 3 DISTANCE_METRIC COSINE",
+    );
+    let stats =
+        IndexStats { documents: 2, failures: 1, bytes: 3 << 20, vector_bytes: 1 << 20, ..IndexStats::default() };
+    let vector = "identifier $.v attribute v type VECTOR algorithm HNSW data_type FLOAT32 dim :3 distance_metric COSINE \
+                  M :16 ef_construction :200";
+    assert_eq!(
+        written(Protocol::Resp2, |reply| definition.reply_info(&stats, 0.5, reply)),
+        format!(
+            "*30 +index_name i +index_options *0 +index_definition *6 +key_type JSON +prefixes *1 p: +default_score 1 \
+             +attributes *3 *10 identifier $.t attribute t type TEXT WEIGHT 1 SORTABLE NOSTEM \
+             *8 identifier $.g attribute g type TAG SEPARATOR | *18 {vector} +num_docs :2 +num_terms :0 \
+             +num_records :0 +inverted_sz_mb 2 +vector_index_sz_mb 1 +total_index_memory_sz_mb 3 +unlinked_vectors :0 \
+             +hash_indexing_failures :1 +indexing :1 +percent_indexed 0.5 +stopwords_list *1 x"
+        )
+    );
+    let resp3 = written(Protocol::Resp3, |reply| definition.reply_info(&stats, 1.0, reply));
+    assert!(resp3.starts_with("%15 +index_name i +index_options *0 +index_definition %3 +key_type JSON"), "{resp3}");
+    assert!(
+        resp3.contains("%5 +identifier $.t +attribute t +type TEXT +WEIGHT ,1 +flags *2 SORTABLE NOSTEM"),
+        "{resp3}"
+    );
+    assert!(resp3.contains("+indexing :0 +percent_indexed ,1"), "{resp3}");
+}
+
+#[test]
+fn a_distance_has_twelve_significant_digits() {
+    for (distance, expected) in [
+        (-0.0, "0"),
+        (100.0, "100"),
+        (-0.125, "-0.125"),
+        (0.1, "0.10000000149"),
+        (f32::EPSILON, "1.19209289551e-07"),
+        (1e20, "1.00000002004e+20"),
+        (f32::INFINITY, "inf"),
+    ] {
+        assert_eq!(distance_text(distance), expected);
+    }
+}
