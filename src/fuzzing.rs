@@ -53,6 +53,11 @@ pub fn json(input: &[u8]) {
     crate::command::check_json(input);
 }
 
+/// Lines are refused, or are an index's definition that survives being stored, or a search that runs.
+pub fn query(input: &[u8]) {
+    crate::search::check_query(input);
+}
+
 /// Bytes are refused, or are the header of a Bloom filter that keeps what it is given.
 pub fn bloom(input: &[u8]) {
     let empty = Collection::new(ValueType::Bloom, MemberHasher::new(HashSecret([1; 4])));
