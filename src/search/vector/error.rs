@@ -21,7 +21,7 @@ pub(crate) enum VectorError {
     BlobSize { size: usize, expected: usize },
     #[error("Invalid vector length: expected {expected} components, got {count}")]
     ComponentCount { count: usize, expected: usize },
-    #[error("Invalid vector: component {position} is not a finite {element} value")]
+    #[error("Invalid vector: component {position} is not finite or is out of range for {element}")]
     BadComponent { position: usize, element: &'static str },
     #[error("Error parsing vector similarity query: the radius of a range query must not be negative")]
     BadRadius,

@@ -1,46 +1,83 @@
-//! The vectors of one field, by document id. Every query is an exact scan.
-
-use std::collections::BTreeMap;
+//! The vectors of one field, by the caller's ids: the slab, and for HNSW the graph over it. This file checks a query's
+//! options and chooses between the scan and the walk, which are in `query`.
 
 use roaring::RoaringBitmap;
 
-use super::distance::{Space, Vector};
+use super::distance::Vector;
 use super::error::VectorError;
-use super::spec::{VectorSpec, check_ef_runtime, check_epsilon};
+use super::graph::Graph;
+use super::hnsw::{Hnsw, VectorUpkeep};
+use super::query::{Goal, Query};
+use super::slab::Slab;
+use super::spec::{Algorithm, VectorSpec, check_ef_runtime, check_epsilon};
+use super::walk::Beam;
 
+/// Up to this many matches are scanned exactly, even if there is a graph.
+const SCANNED_MATCHES_MAX: usize = 8_000;
+/// A range query has no `k` that widens its beam, and a narrow beam often misses a small range altogether.
+const RANGE_BEAM_WIDTH_MIN: usize = 64;
+
+/// Ids should be dense: the index keeps four bytes for every id up to the largest.
 pub(crate) struct VectorIndex {
-    space: Space,
-    vectors: BTreeMap<u32, Vector>,
+    algorithm: Algorithm,
+    pub(super) slab: Slab,
+    pub(super) hnsw: Option<Hnsw>,
+    /// `SCANNED_MATCHES_MAX`, which tests lower so that they walk small graphs.
+    pub(super) scanned_matches_max: usize,
 }
-
-/// A step of background work. A scan needs none.
-pub(crate) struct VectorUpkeep(());
 
 impl VectorIndex {
     pub(crate) fn new(spec: VectorSpec) -> Self {
-        Self { space: spec.space(), vectors: BTreeMap::new() }
+        let hnsw = match spec.algorithm {
+            Algorithm::Flat => None,
+            Algorithm::Hnsw { m, ef_construction, .. } => {
+                Some(Hnsw::new(Graph::new(m, RoaringBitmap::new()), ef_construction))
+            }
+        };
+        Self {
+            algorithm: spec.algorithm,
+            slab: Slab::new(spec.space()),
+            hnsw,
+            scanned_matches_max: SCANNED_MATCHES_MAX,
+        }
     }
 
+    /// Sets the vector of `id`, which queries find at once. An unchanged vector keeps its node in the graph.
     pub(crate) fn put(&mut self, id: u32, vector: Vector) {
-        self.vectors.insert(id, vector);
+        if self.slab.node(id).is_some_and(|node| self.slab.point(node) == vector.point()) {
+            return;
+        }
+        self.remove(id);
+        let node = self.slab.insert(id, vector.point());
+        if let Some(hnsw) = &mut self.hnsw {
+            hnsw.add(node);
+        }
     }
 
     pub(crate) fn remove(&mut self, id: u32) {
-        self.vectors.remove(&id);
+        let Some(node) = self.slab.detach(id) else { return };
+        match &mut self.hnsw {
+            Some(hnsw) => hnsw.remove(&mut self.slab, node),
+            None => self.slab.release(node),
+        }
     }
 
+    /// The memory in use. § A removed vector counts as freed at once, or eviction would empty a cache while it waits
+    /// for a sweep. Such vectors add about a sixteenth to this figure while upkeep keeps up, and never more than half.
     pub(crate) fn bytes(&self) -> u64 {
-        (self.vectors.len() * (self.space.vector_size() + size_of::<(u32, Vector)>())) as u64
+        (self.slab.bytes() + self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().bytes(self.len()))) as u64
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.vectors.len()
+        self.slab.live_count()
     }
 
+    /// The number of vectors that wait to be linked into the graph.
     pub(crate) fn unlinked_count(&self) -> usize {
-        0
+        self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().queued().len() as usize)
     }
 
+    /// The `k` ids of `among` that are nearest to `query`, and those that tie with the last, by ascending distance.
     pub(crate) fn nearest(
         &self,
         query: &Vector,
@@ -49,13 +86,19 @@ impl VectorIndex {
         ef_runtime: Option<usize>,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Vec<(u32, f32)>, VectorError> {
-        check_ef_runtime(ef_runtime.or(Some(1)))?;
-        let mut found = self.scan(query, among, is_over)?;
-        let limit = k.checked_sub(1).map_or(f32::NAN, |last| found.get(last).map_or(f32::INFINITY, |hit| hit.1));
-        found.retain(|hit| hit.1 <= limit);
-        Ok(found)
+        let chosen_ef = ef_runtime.map(|ef| check_ef_runtime(Some(ef))).transpose()?;
+        if k == 0 {
+            return Ok(Vec::new());
+        }
+        let beam = match self.algorithm {
+            Algorithm::Flat => None,
+            Algorithm::Hnsw { ef_runtime, .. } => Some(Beam::of_width(chosen_ef.unwrap_or(ef_runtime).max(k))),
+        };
+        self.answer(query, Goal::Nearest { k }, among, beam, is_over)
     }
 
+    /// The ids of `among` up to `radius` from `query`, by ascending distance. A walk follows nodes up to the distance
+    /// `radius * (1 + epsilon)`.
     pub(crate) fn within(
         &self,
         query: &Vector,
@@ -64,33 +107,51 @@ impl VectorIndex {
         epsilon: Option<f64>,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Vec<(u32, f32)>, VectorError> {
-        check_epsilon(epsilon.or(Some(1.0)))?;
+        let chosen_epsilon = epsilon.map(|epsilon| check_epsilon(Some(epsilon))).transpose()?;
         if radius.is_nan() || radius < 0.0 {
             return Err(VectorError::BadRadius);
         }
-        let mut found = self.scan(query, among, is_over)?;
-        found.retain(|hit| hit.1 <= radius);
-        Ok(found)
+        let beam = match self.algorithm {
+            Algorithm::Flat => None,
+            Algorithm::Hnsw { ef_runtime, epsilon, .. } => Some(Beam {
+                width: ef_runtime.max(RANGE_BEAM_WIDTH_MIN),
+                reach: (f64::from(radius) * (1.0 + chosen_epsilon.unwrap_or(epsilon))) as f32,
+            }),
+        };
+        self.answer(query, Goal::Within { radius }, among, beam, is_over)
     }
 
+    /// Plans one step of linking or sweeping: about the work of linking one vector. `None` if there is no work.
     pub(crate) fn plan_upkeep(&self) -> Option<VectorUpkeep> {
-        None
+        self.hnsw.as_ref()?.plan(&self.slab)
     }
 
-    pub(crate) fn apply_upkeep(&mut self, _upkeep: VectorUpkeep) {}
+    /// Applies a step that this index planned. Puts and removals may have come in between.
+    pub(crate) fn apply_upkeep(&mut self, upkeep: VectorUpkeep) {
+        if let Some(hnsw) = &mut self.hnsw {
+            hnsw.apply(&mut self.slab, upkeep);
+        }
+    }
 
-    fn scan(
+    fn answer(
         &self,
-        query: &Vector,
+        vector: &Vector,
+        goal: Goal,
         among: &RoaringBitmap,
+        beam: Option<Beam>,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Vec<(u32, f32)>, VectorError> {
-        if is_over() {
-            return Err(VectorError::Timeout);
+        let point = vector.point();
+        assert_eq!(point.0.len(), self.slab.space().point_size(), "the query was decoded for another field");
+        let match_count = among.intersection_len(self.slab.ids()) as usize;
+        let query = Query { slab: &self.slab, point, among, match_count, goal, is_over };
+        if let Some((hnsw, beam)) = self.hnsw.as_ref().zip(beam)
+            && match_count > self.scanned_matches_max.max(beam.width)
+            // A walk also goes through all unreached nodes, which is no gain over the scan if those are many.
+            && match_count as u64 > 2 * hnsw.graph().unreached().len()
+        {
+            return query.walk(hnsw.graph(), beam);
         }
-        let mut found: Vec<_> =
-            among.iter().filter_map(|id| Some((id, self.space.distance(query, self.vectors.get(&id)?)))).collect();
-        found.sort_by(|a, b| a.1.total_cmp(&b.1));
-        Ok(found)
+        query.scan()
     }
 }
