@@ -42,7 +42,7 @@ impl Posting {
     }
 
     fn bytes(&self) -> usize {
-        self.ids.bytes() + tree_bytes::<(u32, u32)>(self.repeats.len())
+        self.ids.bytes() + if self.repeats.is_empty() { 0 } else { tree_bytes::<(u32, u32)>(self.repeats.len()) }
     }
 }
 

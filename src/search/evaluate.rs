@@ -11,7 +11,7 @@ use super::id_set::IdSet;
 use super::index::Index;
 use super::part::Meter;
 use super::plan::Plan;
-use super::points::Region;
+use super::points::Extent;
 use super::prepared::Entries;
 use super::proximity::Confirmation;
 use super::query::Query;
@@ -36,7 +36,7 @@ impl<C: Content> Evaluation<'_, C> {
             Plan::Words(terms) => self.union(terms.iter().flatten().map(|word| &word.posting.ids), among),
             Plan::Sets(sets) => self.union(sets.iter().copied(), among),
             Plan::Ids(ids) => Ok(ids.iter().copied().filter(|id| among.contains(*id)).collect()),
-            Plan::Points { field, region } => self.points(*field, region, among),
+            Plan::Points { field, extent } => self.points(*field, extent, among),
             Plan::VectorRange(range) => self.vector_range(*range, among),
             Plan::And(operands, proximity) => {
                 let mut ranked: Vec<_> = operands.iter().collect();
@@ -46,7 +46,7 @@ impl<C: Content> Evaluation<'_, C> {
                     ids = Some(self.matches(operand, ids.as_ref().unwrap_or(among))?);
                 }
                 let ids = ids.unwrap_or_else(|| among.clone());
-                match Confirmation::new(operands, *proximity) {
+                match Confirmation::new(operands, *proximity, self.meter)? {
                     Some(confirmation) => confirmation.filter(self.index, &ids, self.meter),
                     None => Ok(ids),
                 }
@@ -90,19 +90,19 @@ impl<C: Content> Evaluation<'_, C> {
         self.hits[clause].insert(hits).iter().map(|hit| hit.0).collect()
     }
 
-    /// Scans the region's points, unless there are so many that reading the candidates' values is cheaper.
-    fn points(&self, field: usize, region: &Region, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
+    /// Scans the extent's points, unless there are so many that reading the candidates' values is cheaper.
+    fn points(&self, field: usize, extent: &Extent, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
         let mut steps_left = among.len() * POINTS_PER_DOCUMENT;
         let mut ids = Vec::new();
-        for range in region.ranges() {
+        for range in extent.ranges() {
             self.meter.spend(4)?;
             for &(point, id) in self.index.fields[field].points.range((*range.start(), 0)..=(*range.end(), u32::MAX)) {
                 if steps_left == 0 {
-                    return self.points_by_content(field, region, among);
+                    return self.points_by_content(field, extent, among);
                 }
                 steps_left -= 1;
                 self.meter.spend(1)?;
-                if among.contains(id) && region.contains(point) {
+                if among.contains(id) && extent.contains(point) {
                     ids.push(id);
                 }
             }
@@ -114,7 +114,7 @@ impl<C: Content> Evaluation<'_, C> {
     fn points_by_content(
         &self,
         field: usize,
-        region: &Region,
+        extent: &Extent,
         among: &RoaringBitmap,
     ) -> Result<RoaringBitmap, SearchError> {
         let definition = &self.index.definition;
@@ -124,7 +124,7 @@ impl<C: Content> Evaluation<'_, C> {
             let value = self.index.documents.get(id).content.value(&field.identifier);
             let Some(Entries::Points(points)) = Entries::of(definition, field, value.as_ref()) else { continue };
             self.meter.spend(8 + points.len())?;
-            if points.into_iter().any(|point| region.contains(point)) {
+            if points.into_iter().any(|point| extent.contains(point)) {
                 ids.insert(id);
             }
         }

@@ -42,8 +42,8 @@ impl<C: Content> Index<C> {
         let (query, meter) = (&request.query, &Meter::new(budget));
         let plan = Plan::new(&query.filter, self, meter)?;
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
-        // § The mask comes before the count and before the choice of the nearest. Otherwise a slot that is moving would
-        // be counted twice, or its documents would take the places of wanted ones.
+        // § The mask comes before the count and before the choice of the nearest. Otherwise a slot that is moving
+        // would be counted twice, or its documents would take the places of wanted ones.
         let mut ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
         let mut row_count = request.page.end;
         if let Some(knn) = &query.knn {
@@ -98,7 +98,11 @@ impl<'a, C: Content> Evaluation<'a, C> {
     fn nearest(&mut self, knn: &Knn, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
         let (clause, is_over) = (&knn.clause, self.meter.budget.is_over);
         let vectors = self.index.vectors(clause);
-        let mut hits = vectors.nearest(&clause.vector, knn.k, among, clause.ef_runtime, is_over)?;
+        let mut hits = if clause.is_exact {
+            vectors.nearest_exactly(&clause.vector, knn.k, among, is_over)?
+        } else {
+            vectors.nearest(&clause.vector, knn.k, among, clause.ef_runtime, is_over)?
+        };
         if hits.len() > knn.k {
             let key = |hit: &(u32, f32)| &self.index.documents.get(hit.0).key;
             hits.select_nth_unstable_by(knn.k, |one, other| {

@@ -6,6 +6,7 @@ pub(super) const fn heap_bytes(size: usize) -> usize {
 }
 
 /// A B-tree of `count` entries of type `T`. A node has room for 11 entries, and ascending insertions leave 6 in it.
+/// An emptied tree keeps its root.
 pub(super) const fn tree_bytes<T>(count: usize) -> usize {
-    if count == 0 { 0 } else { (count + 5) * (2 * size_of::<T>() + 6) }
+    (count + 6) * (2 * size_of::<T>() + 6)
 }

@@ -10,7 +10,7 @@ use super::error::SearchError;
 
 /// Limit on the rows of a [`Part`], and on the offset plus the count of LIMIT.
 pub(crate) const ROWS_MAX: usize = 1_000_000;
-/// Limit on [`Part::bytes`] of one group's part.
+/// Limit on the sum of [`Row::bytes`] in one group's part.
 pub(crate) const PART_BYTES_MAX: usize = 128 << 20;
 const STEPS_PER_CHECK: usize = 4096;
 
@@ -69,12 +69,6 @@ pub(crate) struct Budget<'a> {
 pub(super) struct Meter<'a> {
     pub budget: Budget<'a>,
     steps: Cell<usize>,
-}
-
-impl Part {
-    pub(crate) fn bytes(&self) -> usize {
-        self.rows.iter().map(Row::bytes).sum()
-    }
 }
 
 impl Row {

@@ -9,7 +9,7 @@ use super::id_set::IdSet;
 use super::index::Index;
 use super::part::Meter;
 use super::pattern::Pattern;
-use super::points::Region;
+use super::points::Extent;
 use super::query::{Node, Proximity};
 
 /// Limit on the terms that one query's words and tags match in one group's index.
@@ -24,7 +24,7 @@ pub(super) enum Plan<'a> {
     Ids(Vec<u32>),
     Points {
         field: usize,
-        region: &'a Region,
+        extent: &'a Extent,
     },
     VectorRange(usize),
     And(Vec<Plan<'a>>, Proximity),
@@ -103,7 +103,7 @@ impl<'a, C: Content> Planner<'a, C> {
                 }
                 Plan::Sets(sets)
             }
-            Node::Points { field, region } => Plan::Points { field: *field, region },
+            Node::Points { field, extent } => Plan::Points { field: *field, extent },
             Node::Missing { field } => Plan::Sets(vec![&self.index.fields[*field].missing]),
             Node::Keys(keys) => Plan::Ids(keys.iter().filter_map(|key| self.index.documents.find(key)).collect()),
             Node::VectorRange(range) => Plan::VectorRange(*range),

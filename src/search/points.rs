@@ -6,13 +6,13 @@ use super::geo::Circle;
 
 /// The points that a numeric or geographic condition matches.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Region {
+pub(super) enum Extent {
     Numbers(RangeInclusive<u64>),
     Circle(Circle),
 }
 
-impl Region {
-    /// Ranges that cover the region. None of them is empty.
+impl Extent {
+    /// Ranges that cover the extent. None of them is empty.
     pub(super) fn ranges(&self) -> Vec<RangeInclusive<u64>> {
         match self {
             Self::Numbers(range) if range.is_empty() => Vec::new(),

@@ -28,20 +28,25 @@ pub(super) struct Confirmation<'a> {
 
 impl<'a> Confirmation<'a> {
     /// `None` if the intersection puts no condition on positions.
-    pub(super) fn new(operands: &[Plan<'a>], proximity: Proximity) -> Option<Self> {
+    pub(super) fn new(
+        operands: &[Plan<'a>],
+        proximity: Proximity,
+        meter: &Meter<'_>,
+    ) -> Result<Option<Self>, SearchError> {
         if proximity == Proximity::default() {
-            return None;
+            return Ok(None);
         }
         let mut confirmation = Self { proximity, operand_count: 0, operands: BTreeMap::new() };
         for (position, operand) in operands.iter().enumerate() {
             let mut words = Vec::new();
             collect_words(operand, &mut words);
+            meter.spend(1 + 4 * words.len())?;
             for FieldWord { field, word, .. } in words {
                 confirmation.operands.entry(field).or_default().entry(word).or_default().insert(position);
                 confirmation.operand_count = position + 1;
             }
         }
-        (confirmation.operand_count > 1).then_some(confirmation)
+        Ok((confirmation.operand_count > 1).then_some(confirmation))
     }
 
     pub(super) fn filter<C: Content>(

@@ -12,8 +12,8 @@ use super::geo::Circle;
 use super::language::Language;
 use super::order::{Direction, Order, SortKey};
 use super::part::ROWS_MAX;
-use super::points::Region;
-use super::query::{Dialect, Node, Proximity, Query, QueryOptions, numeric_region};
+use super::points::Extent;
+use super::query::{Dialect, Node, Proximity, Query, QueryOptions, numeric_extent};
 use super::scoring::Scorer;
 
 const DEFAULT_PAGE: Range<usize> = 0..10;
@@ -283,7 +283,6 @@ impl Request {
 fn read_returned<'a>(mut list: Arguments<'a, '_>, returned: &mut Vec<(&'a [u8], &'a [u8])>) -> Result<(), SearchError> {
     while let Some(source) = list.next_word() {
         check_limit(returned.len() + 1, LISTED_FIELDS_MAX, "fields in RETURN")?;
-        let source = source.strip_prefix(b"@").unwrap_or(source);
         returned.push((source, if list.accept("AS") { list.value("RETURN")? } else { source }));
     }
     Ok(())
@@ -298,15 +297,15 @@ fn read_filter(
     let option = if *kind == FieldKind::Geo { "GEOFILTER" } else { "FILTER" };
     let mut next = || arguments.value(option);
     let name = next()?;
-    let region = if *kind == FieldKind::Geo {
+    let extent = if *kind == FieldKind::Geo {
         let reason = "Expected a longitude, a latitude, a radius and m, km, mi or ft";
-        Region::Circle(
+        Extent::Circle(
             Circle::parse([next()?, next()?, next()?, next()?]).ok_or(SearchError::BadArgument { option, reason })?,
         )
     } else {
-        numeric_region([next()?, next()?])?
+        numeric_extent([next()?, next()?])?
     };
     let field = definition.field(name).filter(|(_, field)| field.kind == *kind && !field.has(Flag::NoIndex));
     let (field, _) = field.ok_or_else(|| SearchError::WrongFieldType { name: echo(name), expected: kind.name() })?;
-    Ok(Node::Points { field, region })
+    Ok(Node::Points { field, extent })
 }

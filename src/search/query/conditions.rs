@@ -8,7 +8,7 @@ use crate::search::error::{SearchError, check_limit, echo};
 use crate::search::field::{FieldKind, Flag};
 use crate::search::geo::Circle;
 use crate::search::part::ROWS_MAX;
-use crate::search::points::{Region, number_point};
+use crate::search::points::{Extent, number_point};
 use crate::search::tokens::unescape;
 
 const VECTOR_RANGES_MAX: usize = 16;
@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
             "<" => [b"-inf", &exclusive],
             _ => [&value, &value],
         };
-        let node = self.points(name, "NUMERIC", numeric_region(bounds)?)?;
+        let node = self.points(name, "NUMERIC", numeric_extent(bounds)?)?;
         Ok(Some(if operator == "!=" { Node::Not(Box::new(node)) } else { node }))
     }
 
@@ -64,18 +64,18 @@ impl<'a> Parser<'a> {
             }
             [value] if !value.starts_with(b"(") => {
                 let value = self.bound(value)?;
-                self.points(name, "NUMERIC", numeric_region([&value, &value])?)
+                self.points(name, "NUMERIC", numeric_extent([&value, &value])?)
             }
             [low, high] => {
-                let region = numeric_region([&self.bound(low)?, &self.bound(high)?])?;
-                self.points(name, "NUMERIC", region)
+                let extent = numeric_extent([&self.bound(low)?, &self.bound(high)?])?;
+                self.points(name, "NUMERIC", extent)
             }
             [longitude, latitude, radius, unit] => {
                 let words =
                     [self.resolve(longitude)?, self.resolve(latitude)?, self.resolve(radius)?, self.resolve(unit)?];
                 let invalid =
                     SearchError::InvalidQuery("expected a longitude, a latitude, a radius and m, km, mi or ft");
-                self.points(name, "GEO", Region::Circle(Circle::parse(words).ok_or(invalid)?))
+                self.points(name, "GEO", Extent::Circle(Circle::parse(words).ok_or(invalid)?))
             }
             _ => Err(start.error()),
         }
@@ -121,8 +121,8 @@ impl<'a> Parser<'a> {
         Ok(VectorClause { field, vector, distance_name: None, ef_runtime: None, epsilon: None, is_exact: false })
     }
 
-    fn points(&self, name: Scanner<'_>, field_type: &'static str, region: Region) -> Result<Node, SearchError> {
-        Ok(self.field(name, field_type)?.map_or(Node::Nothing, |field| Node::Points { field, region }))
+    fn points(&self, name: Scanner<'_>, field_type: &'static str, extent: Extent) -> Result<Node, SearchError> {
+        Ok(self.field(name, field_type)?.map_or(Node::Nothing, |field| Node::Points { field, extent }))
     }
 
     /// A bound with its parameter filled in. A parenthesis and a sign may precede the parameter.
@@ -151,7 +151,7 @@ impl<'a> Parser<'a> {
 }
 
 /// The numbers from a lower to an upper bound. A `(` before a bound excludes it.
-pub(crate) fn numeric_region(bounds: [&[u8]; 2]) -> Result<Region, SearchError> {
+pub(crate) fn numeric_extent(bounds: [&[u8]; 2]) -> Result<Extent, SearchError> {
     let [low, high] = bounds.map(|bound| {
         let number = bound.strip_prefix(b"(").unwrap_or(bound);
         let point = parse_number(number).map(number_point);
@@ -159,5 +159,5 @@ pub(crate) fn numeric_region(bounds: [&[u8]; 2]) -> Result<Region, SearchError> 
         point.map(|point| (point, u64::from(number.len() < bound.len()))).ok_or(invalid)
     });
     let ((low, low_step), (high, high_step)) = (low?, high?);
-    Ok(Region::Numbers(low + low_step..=high - high_step))
+    Ok(Extent::Numbers(low + low_step..=high - high_step))
 }

@@ -16,5 +16,5 @@ mod scanner;
 mod terms;
 mod tree;
 
-pub(super) use conditions::numeric_region;
+pub(super) use conditions::numeric_extent;
 pub(super) use tree::{Dialect, Knn, Node, Proximity, Query, QueryOptions, VectorClause};

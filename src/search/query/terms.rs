@@ -12,7 +12,7 @@ use crate::search::tokens::{fold_case, unescape, word_length, words};
 
 const TAGS_MAX: usize = 65_536;
 const FUZZY_DISTANCE_MAX: usize = 3;
-/// Limit on a fuzzy word, an infix or a wildcard pattern. Each is compared with all terms, at a cost that grows with it.
+/// Limit on a fuzzy word, an infix or a wildcard pattern. Its length multiplies the cost of scanning all terms.
 const SCANNING_PATTERN_BYTES_MAX: usize = 256;
 
 /// Whether a word or a tag has a `*` before it and behind it.

@@ -9,7 +9,7 @@ use crate::search::arguments::parse;
 use crate::search::error::{SearchError, echo};
 use crate::search::language::Language;
 use crate::search::pattern::Pattern;
-use crate::search::points::Region;
+use crate::search::points::Extent;
 use crate::search::vector::Vector;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -35,7 +35,7 @@ pub(crate) enum Node {
     },
     Points {
         field: usize,
-        region: Region,
+        extent: Extent,
     },
     Missing {
         field: usize,

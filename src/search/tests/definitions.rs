@@ -7,7 +7,7 @@ use crate::search::{FieldValue, JsonValue};
 fn a_definition_survives_being_stored() {
     for text in [
         "i SCHEMA t TEXT",
-        "i on json prefix 2 a: b: score 0.5 language German stopwords 2 B a schema $.t as t text weight 0.1 nostem $.g tag",
+        "i on json prefix 2 a: b: score 0.5 language German stopwords 2 B a schema $.t text weight 0.1 nostem $.g tag",
         "i STOPWORDS 0 NOHL NOHL SKIPINITIALSCAN SCHEMA g TAG SEPARATOR | CASESENSITIVE INDEXEMPTY g AS h TEXT",
         "i SCHEMA n NUMERIC INDEXMISSING SORTABLE UNF NOINDEX p GEO AS TAG WITHSUFFIXTRIE",
         "i SCHEMA v VECTOR HNSW 8 TYPE FLOAT16 DIM 3 DISTANCE_METRIC IP M 4 INDEXMISSING",

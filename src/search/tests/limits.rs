@@ -95,3 +95,17 @@ fn random_sequences_of_query_pieces_never_panic() {
         check_query(query.as_bytes());
     }
 }
+
+#[test]
+fn upkeep_links_every_vector_field_and_an_unchanged_vector_stays_linked() {
+    let vector = "VECTOR HNSW 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
+    let documents = [("a", "v=a;w=b"), ("b", "v=b;w=a"), ("c", "v=c")];
+    let mut index = index_of(&format!("i SCHEMA v {vector} w {vector} n NUMERIC"), &documents);
+    assert_eq!(index.stats().unlinked_vectors, 5);
+    while let Some(upkeep) = index.plan_upkeep() {
+        index.apply_upkeep(upkeep);
+    }
+    put(&mut index, "a", Fields::hash("v=a;w=b;n=1"));
+    assert_eq!(index.stats().unlinked_vectors, 0);
+    assert_eq!(outcome(&index, "*=>[KNN 3 @w $v]", "PARAMS 2 v a DIALECT 2"), "b a");
+}

@@ -23,7 +23,7 @@ fn a_search_has_the_shape_of_redis_in_both_protocols() {
         ("*", "NOCONTENT", "*2 :1 k", "*1 %2 +id k +values *0"),
         ("*", "RETURN 0 WITHSCORES", "*3 :1 k 1", "*1 %3 +id k +score ,1 +values *0"),
         ("*", "LIMIT 0 0", "*1 :1", "*0"),
-        ("*", "RETURN 1 absent", "*3 :1 k *0", "*1 %3 +id k +extra_attributes %0 +values *0"),
+        ("*", "RETURN 2 absent @g", "*3 :1 k *0", "*1 %3 +id k +extra_attributes %0 +values *0"),
         (
             "*",
             "RETURN 5 g g colour AS c",
@@ -67,8 +67,8 @@ fn info_gives_the_schema_back_in_the_order_that_libraries_read() {
     );
     let stats =
         IndexStats { documents: 2, failures: 1, bytes: 3 << 20, vector_bytes: 1 << 20, ..IndexStats::default() };
-    let vector = "identifier $.v attribute v type VECTOR algorithm HNSW data_type FLOAT32 dim :3 distance_metric COSINE \
-                  M :16 ef_construction :200";
+    let vector = "identifier $.v attribute v type VECTOR algorithm HNSW data_type FLOAT32 dim :3 \
+                  distance_metric COSINE M :16 ef_construction :200";
     assert_eq!(
         written(Protocol::Resp2, |reply| definition.reply_info(&stats, 0.5, reply)),
         format!(

@@ -97,6 +97,17 @@ impl VectorIndex {
         self.answer(query, Goal::Nearest { k }, among, beam, is_over)
     }
 
+    /// Like [`Self::nearest`], but always by a scan.
+    pub(crate) fn nearest_exactly(
+        &self,
+        query: &Vector,
+        k: usize,
+        among: &RoaringBitmap,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Vec<(u32, f32)>, VectorError> {
+        if k == 0 { Ok(Vec::new()) } else { self.answer(query, Goal::Nearest { k }, among, None, is_over) }
+    }
+
     /// The ids of `among` up to `radius` from `query`, by ascending distance. A walk follows nodes up to the distance
     /// `radius * (1 + epsilon)`.
     pub(crate) fn within(
