@@ -249,9 +249,9 @@ impl Segments {
         current.written + bytes + RESERVE_BYTES / 2 <= current.reserved
     }
 
-    /// Deletes unneeded segments at once if there are many, or if the disk is low or full. Normally they are deleted when
-    /// the next segment is started, which may never happen on a quiet node or while writes are refused. § The records
-    /// that make the segments unneeded are synced first.
+    /// Deletes unneeded segments at once if there are many, or if the disk is low or full. Normally they are deleted
+    /// when the next segment is started, which may never happen on a quiet node or while writes are refused. § The
+    /// records that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
         let count_min = if self.room.has_ended() || self.room.is_low() { 1 } else { SURPLUS_COUNT };
         if self.has_unneeded(count_min, marks) {
