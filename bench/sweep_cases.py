@@ -28,8 +28,8 @@ class Family:
         return [(kind, line.strip()) for kind, text in texts.items() for line in text.strip().splitlines()]
 
 
-# It is always refused.
-NOT_SWEPT = {"migrate"}
+# MIGRATE is always refused. The others change index definitions, which are no values and have a small, fixed limit.
+NOT_SWEPT = {"migrate", "ft.create", "ft.alter", "ft.dropindex", "ft.aliasadd", "ft.aliasupdate", "ft.aliasdel"}
 
 FAMILIES = {
     "keys": Family(

@@ -1,7 +1,7 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
 use super::error::{Mistake, RuleError};
-use crate::cluster::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, UserEdits};
+use crate::cluster::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, SEARCH_LEVEL, UserEdits};
 use crate::command::{Category, ClusterCommand, NodeCommand, Row, Run, table};
 use crate::protocol::Args;
 
@@ -129,6 +129,7 @@ pub(super) fn level_of_rule(word: &[u8]) -> u16 {
     match word {
         [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
             Some(Category::Json | Category::Bloom) => 3,
+            Some(Category::Search) => SEARCH_LEVEL,
             _ => FIRST_LEVEL,
         },
         [b'+' | b'-', name @ ..] => table::rows_and_subcommands()

@@ -30,6 +30,7 @@ pub use file::{UserFile, user_line};
 #[cfg(fuzzing)]
 pub(crate) use fuzzing::{check_file, check_rules};
 pub use permissions::Permissions;
+pub(crate) use selector::PrefixAccess;
 pub use selector::Selector;
 pub(crate) use start::GivenUsers;
 pub(crate) use user::split_words;

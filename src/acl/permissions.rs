@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-use super::selector::Selector;
+use super::selector::{PrefixAccess, Selector};
 use super::user::User;
 use crate::cluster::UserRules;
 use crate::command::{AclError, Denial, DenialReason, Flag, GLOB_STEPS_MAX, Row, SubscriptionKind, sort_lookup_option};
@@ -55,6 +55,24 @@ impl Permissions {
     #[inline]
     pub fn check(&self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
         if self.is_unrestricted { Ok(()) } else { self.check_selectors(row, args) }
+    }
+
+    /// Checks a request that reaches every key with one of these prefixes. § One selector has to allow the command and
+    /// all the keys, because even a count of matches reveals something about each of them.
+    pub(crate) fn check_prefixes(
+        &self,
+        (row, args): (&Row, &Args<'_>),
+        prefixes: &[Bytes],
+        access: PrefixAccess,
+    ) -> Result<(), AclError> {
+        let (mut steps, mut denied) = (GLOB_STEPS_MAX, (DenialReason::Command, row.name.as_bytes()));
+        for selector in self.selectors.iter().filter(|selector| selector.commands.allows(row, args)) {
+            match prefixes.iter().find(|prefix| !selector.covers_prefix(prefix, access, &mut steps)) {
+                Some(prefix) => denied = (DenialReason::Key, prefix),
+                None => return Ok(()),
+            }
+        }
+        Err(AclError::Denied(Denial::new(&self.name, denied.0, denied.1).into()))
     }
 
     /// Ignores keys and channels, so the request may have any number of words.

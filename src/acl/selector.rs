@@ -23,6 +23,13 @@ struct KeyPattern {
     access: u8,
 }
 
+/// What a command does to all keys of a search index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PrefixAccess {
+    Read,
+    ReadWrite,
+}
+
 /// Why a selector refuses a request, and the index of the word at fault.
 pub type Objection = (DenialReason, usize);
 
@@ -87,6 +94,20 @@ impl Selector {
 
     pub(super) fn reads_all_keys(&self) -> bool {
         self.has_all_keys(READ)
+    }
+
+    /// Whether the selector grants `access` to every key that starts with `prefix`.
+    ///
+    /// § A pattern that matches the prefix and ends in a wildcard matches all these keys. The last `*` may be a plain
+    /// character behind a backslash or an opening bracket, so patterns with either do not count.
+    pub(super) fn covers_prefix(&self, prefix: &[u8], access: PrefixAccess, steps: &mut usize) -> bool {
+        let access = match access {
+            PrefixAccess::Read => READ,
+            PrefixAccess::ReadWrite => READ | WRITE,
+        };
+        let is_open = |glob: &[u8]| glob.ends_with(b"*") && !glob.ends_with(b"\\*") && !glob.contains(&b'[');
+        let mut open = self.keys.iter().filter(|pattern| pattern.grants(access) && is_open(&pattern.glob));
+        open.any(|pattern| is_match(&pattern.glob, prefix, steps))
     }
 
     /// `steps` is what is left of the request's budget for pattern matching.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MetaError, MetaOutcome, Topology, Zones};
+use super::{MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
@@ -27,7 +27,7 @@ pub type ConfigValues = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterConfig {
-    /// Rises with every change of the parameters, the function libraries or the ACL users.
+    /// Rises with every change of the parameters, the function libraries, the search indexes or the ACL users.
     version: u64,
     /// The cluster has risen to [`CONFIG_LEVEL`], and the meta leader has yet to contribute its values.
     awaits_leader: bool,
@@ -109,7 +109,9 @@ impl Topology {
     /// append this at the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
-        let uses_level_3 = *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();
+        let uses_level_4 = *self.indexes != StoredIndexes::default();
+        let uses_level_3 =
+            uses_level_4 || *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();
         if *config == ClusterConfig::default()
             && *group_policy == GroupPolicy::default()
             && *losses == Losses::default()
@@ -121,16 +123,22 @@ impl Topology {
         if uses_level_3 {
             bytes = bytes.and_then(|bytes| postcard::to_extend(&(proxies, self.last_backup, zones), bytes));
         }
+        if uses_level_4 {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.indexes, bytes));
+        }
         bytes.expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let ((config, libraries, group_policy, key_rollout, users, losses), rest) =
+            let ((config, libraries, group_policy, key_rollout, users, losses), mut rest) =
                 postcard::take_from_bytes(bytes)?;
             if !rest.is_empty() {
-                (self.proxies, self.last_backup, self.zones) = postcard::from_bytes(rest)?;
+                ((self.proxies, self.last_backup, self.zones), rest) = postcard::take_from_bytes(rest)?;
+            }
+            if !rest.is_empty() {
+                self.indexes = Arc::new(postcard::from_bytes(rest)?);
             }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);

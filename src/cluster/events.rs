@@ -111,6 +111,7 @@ impl Topology {
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), ON_REQUEST),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), ON_REQUEST),
             MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
+            MetaOp::ChangeIndexes(_) => (bounded(&self.indexes_changed(before)?), "a client asked for it"),
             MetaOp::ChangeUsers(_) => (self.users_changed(before)?, ON_REQUEST),
             MetaOp::SetGroups { count, .. } => (format!("the number of groups is set to {count}"), ON_REQUEST),
             MetaOp::SetMode { node, is_plain } => (self.mode_text(*node, *is_plain), ""),

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
-    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange, WantedSettings,
-    ZONE_LEVEL,
+    IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SEARCH_LEVEL, SettingsMismatch,
+    UserChange, WantedSettings, ZONE_LEVEL,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -227,6 +227,8 @@ pub enum MetaOp {
         request: u64,
         order: Order,
     },
+    /// Changes the definitions or aliases of search indexes.
+    ChangeIndexes(IndexChange),
 }
 
 /// What an applied entry did.
@@ -372,6 +374,7 @@ impl MetaOp {
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
             Self::Order { .. } => ORDER_LEVEL,
+            Self::ChangeIndexes(_) => SEARCH_LEVEL,
         }
     }
 

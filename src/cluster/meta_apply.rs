@@ -90,6 +90,7 @@ impl Topology {
             MetaOp::Stay { node } => self.stay(*node)?,
             MetaOp::Configure(change) => self.configure(change)?,
             MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
+            MetaOp::ChangeIndexes(change) => self.change_indexes(change)?,
             MetaOp::ChangeUsers(change) => self.change_users(change)?,
             MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
             MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,

@@ -14,6 +14,7 @@ mod founding_tests;
 mod group_count;
 mod hints;
 mod ids;
+mod indexes;
 mod key;
 mod last_backup;
 mod libraries;
@@ -54,6 +55,11 @@ pub use group_count::GroupCount;
 pub(crate) use hints::Postscript;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
+pub use indexes::IndexChange;
+pub(crate) use indexes::{
+    ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL, StoredIndex,
+    StoredIndexes,
+};
 pub use key::{ClusterKey, KEY_LEVEL, KeyRollout, KeyState};
 pub(crate) use last_backup::LAST_BACKUP_LEVEL;
 pub use libraries::{

@@ -259,6 +259,7 @@ fn lay_out(
         proxies: Default::default(),
         last_backup: None,
         zones: Zones::default(),
+        indexes: std::sync::Arc::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

@@ -56,13 +56,13 @@ impl Topology {
         self.client_tags().find(|(_, other)| *other == tag).map(|(node, _)| node)
     }
 
-    /// This topology without its two large parts, which change only with the version of [`Self::config`].
-    pub(crate) fn without_users_and_libraries(&self) -> Self {
-        Self { users: Arc::default(), libraries: Arc::default(), ..self.clone() }
+    /// This topology without its large parts, which change only with the version of [`Self::config`].
+    pub(crate) fn without_large_parts(&self) -> Self {
+        Self { users: Arc::default(), libraries: Arc::default(), indexes: Arc::default(), ..self.clone() }
     }
 
-    pub(crate) fn with_users_and_libraries_of(self, other: &Self) -> Self {
-        Self { users: other.users.clone(), libraries: other.libraries.clone(), ..self }
+    pub(crate) fn with_large_parts_of(self, other: &Self) -> Self {
+        Self { users: other.users.clone(), libraries: other.libraries.clone(), indexes: other.indexes.clone(), ..self }
     }
 
     /// Draws the meta replica id for a new server. § Ids whose tags are in use are skipped, but not below

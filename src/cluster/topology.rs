@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
-    ReplicaId, Settings, StoredUsers, Zones,
+    ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
 };
 use crate::clock::Timestamp;
 use crate::cluster::group_count::GroupPolicy;
@@ -140,6 +140,9 @@ pub struct Topology {
     /// Encoded after `last_backup`.
     #[serde(skip)]
     pub(super) zones: Zones,
+    /// Encoded after `zones`, once it is in use.
+    #[serde(skip)]
+    pub(super) indexes: Arc<StoredIndexes>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

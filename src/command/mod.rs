@@ -50,8 +50,8 @@ pub mod table;
 pub(crate) use errors::SentinelError;
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
-    HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError,
-    TrackingError, TransactionError, WireError,
+    HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
+    StringError, TrackingError, TransactionError, WireError,
 };
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 #[cfg(fuzzing)]
@@ -80,8 +80,8 @@ pub use spec::{
     AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
     ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,
     KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn, PubsubCommand, ReadFn, ReadOutcome, Row, Run,
-    ScriptCommand, ScriptSource, SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach,
-    check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
+    ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait,
+    check_reach, check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 /// The name of [`Job`] in release 0.1.
 pub(crate) use spec::{Effects, Peak, Precision};

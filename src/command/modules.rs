@@ -4,7 +4,7 @@ use crate::command::spec::{Group, Row};
 use crate::protocol::Reply;
 
 /// Each module's name, and the group of its commands.
-pub const MODULES: [(&str, Group); 2] = [("ReJSON", Group::Json), ("bf", Group::Bloom)];
+pub const MODULES: [(&str, Group); 3] = [("ReJSON", Group::Json), ("bf", Group::Bloom), ("search", Group::Search)];
 /// The release that the commands follow: 8.8.0.
 pub const MODULE_VERSION: i64 = 80800;
 

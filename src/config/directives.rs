@@ -46,7 +46,10 @@ pub(super) fn check_module(values: &[String]) -> Result<(), &'static str> {
     let file = values.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default().to_ascii_lowercase();
     match file.trim_start_matches("lib").split('.').next() {
         Some("redisbloom" | "rebloom" | "valkey_bloom") if values.len() > 1 => Err(BLOOM_DEFAULTS),
-        Some("redisbloom" | "rebloom" | "valkey_bloom" | "rejson" | "redisjson" | "json") => Ok(()),
+        Some("redisearch" | "search") if values.len() > 1 => Err(SEARCH_SETTINGS),
+        Some("redisbloom" | "rebloom" | "valkey_bloom" | "rejson" | "redisjson" | "json" | "redisearch" | "search") => {
+            Ok(())
+        }
         Some(_) | None => Err(NO_MODULES),
     }
 }
@@ -63,6 +66,7 @@ const CIPHERS: &str =
     "Kvorum offers only AES-GCM and ChaCha20 with forward secrecy, and the list is fixed; remove this";
 const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the data that needs the module in Redis";
 const BLOOM_DEFAULTS: &str = "the defaults of Bloom filters are fixed; remove this, and size filters with BF.RESERVE";
+const SEARCH_SETTINGS: &str = "search has no settings; remove this, and give options such as DIALECT with each query";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
 /// Names, separated by white space, and their rule. The first match counts; a name that ends in `*` is a prefix.
@@ -106,7 +110,8 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("bf-error-rate", refused_unless("0.01", BLOOM_DEFAULTS)),
     ("bf-initial-size", refused_unless("100", BLOOM_DEFAULTS)),
     ("bf-expansion-factor", refused_unless("2", BLOOM_DEFAULTS)),
-    ("search-* bf-* cf-* ts-*", refused(NO_MODULES)),
+    ("search-*", refused(SEARCH_SETTINGS)),
+    ("bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),
     ("tls-auth-clients-user", refused_unless("off", "a certificate does not select a user; have clients send AUTH")),

@@ -47,6 +47,12 @@ pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
 pub(super) const HISTORY: &str = "kvorum_history_seconds";
 pub(super) const LAST_BACKUP: &str = "kvorum_last_backup_timestamp_seconds";
 pub(super) const REBALANCE_PAUSED: &str = "kvorum_rebalance_paused";
+pub(super) const SEARCH_INDEXES: &str = "kvorum_search_indexes";
+pub(super) const SEARCH_DOCUMENTS: &str = "kvorum_search_documents";
+pub(super) const SEARCH_BYTES: &str = "kvorum_search_bytes";
+pub(super) const SEARCH_BACKLOG_KEYS: &str = "kvorum_search_backlog_keys";
+pub(super) const SEARCH_BACKLOG_KEY_SLOTS: &str = "kvorum_search_backlog_key_slots";
+pub(super) const SEARCH_CURSORS: &str = "kvorum_search_cursors";
 pub(super) const KEYS: &str = "kvorum_keys";
 pub(super) const KEYS_WITH_TTL: &str = "kvorum_keys_with_ttl";
 pub(super) const KEYS_EXPIRED: &str = "kvorum_keys_expired_total";
@@ -130,6 +136,12 @@ static METRICS: &[(&str, Described, &str)] = &[
     (TLS_EXPIRY, Gauge, "Unix time at which a certificate in use expires: server, client or ca."),
     (UPTIME_SECONDS, Gauge, "Seconds since the process started."),
     (TOPOLOGY_EPOCH, Gauge, "Epoch of the topology this node knows."),
+    (SEARCH_INDEXES, Gauge, "Search indexes of the cluster."),
+    (SEARCH_DOCUMENTS, Gauge, "Documents in the search indexes of all replicas on this node."),
+    (SEARCH_BYTES, Gauge, "Memory of the search indexes on this node, which counts towards maxmemory."),
+    (SEARCH_BACKLOG_KEYS, Gauge, "Changed keys that the replicas on this node have yet to index."),
+    (SEARCH_BACKLOG_KEY_SLOTS, Gauge, "Key slots that the replicas on this node have yet to scan, for each index."),
+    (SEARCH_CURSORS, Gauge, "Open cursors of FT.AGGREGATE on this node."),
     (READY, Gauge, "1 if this node has caught up and knows a leader for every group."),
     (NODES, Gauge, "Members of the cluster."),
     (NODES_UNREACHABLE, Gauge, "Members that this node has no connection to."),

@@ -306,6 +306,8 @@ impl Coordinator {
         }
         self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
         self.replication.replicas.set_topology(topology);
+        let catalog = self.replication.replicas.catalog();
+        self.replicas.values().for_each(|(_, replica)| catalog.hand_to(&replica.group));
         self.stop_outdated().await;
         self.arrange_replicas();
         self.publish();
@@ -418,6 +420,7 @@ impl Coordinator {
         match result {
             Ok(replica) => {
                 let handle = replica.group.clone();
+                self.replication.replicas.catalog().hand_to(&handle);
                 let preferred =
                     self.replication.replicas.topology().group(group).is_some_and(|info| info.preferred == id);
                 if preferred && handle.state().found_term > 0 {

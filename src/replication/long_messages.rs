@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster::{LIBRARIES_BYTES_MAX, USERS_BYTES_MAX};
+use crate::cluster::{INDEXES_BYTES_MAX, LIBRARIES_BYTES_MAX, USERS_BYTES_MAX};
 use crate::command::op::KEY_BYTES_MAX;
 use crate::raft::ASK_BYTES_MAX;
 
@@ -21,7 +21,7 @@ const BYTES_MAX: usize = 64 << 20;
 // One change in a page holds a key and as many bytes of its value.
 const _: () = assert!(BYTES_MAX > 2 * KEY_BYTES_MAX);
 // A change of the ACL users may delete all of them, add as many and record their names.
-const _: () = assert!(BYTES_MAX > 3 * USERS_BYTES_MAX + LIBRARIES_BYTES_MAX);
+const _: () = assert!(BYTES_MAX > 3 * USERS_BYTES_MAX + LIBRARIES_BYTES_MAX + INDEXES_BYTES_MAX);
 /// A message that gets no part for this long is dropped, since its sender has started over or given up.
 const TIME_MAX: Duration = Duration::from_secs(10);
 

@@ -10,7 +10,7 @@
 //! | `routes` | the leaders, and where each request goes |
 //! | `peers` | links to other nodes, and their news |
 //! | `meta` | proposals to the meta group; changes of a group's voters |
-//! | `settings` | cluster-wide parameters, users, libraries, the cluster key, following a Redis |
+//! | `settings` | cluster-wide parameters, users, libraries, search indexes, the cluster key, following a Redis |
 //! | `reports` | status, stalls, slot loads, memory reports |
 //! | `moves` | moving slots, leaderships and replicas |
 //! | `members` | nodes that join, leave, move or come back |
@@ -80,7 +80,8 @@ pub use released::{
     announce_address, check_name, find_peers, follow_config, report_memory, report_rollbacks, watch_membership,
     watch_stalls,
 };
+pub(crate) use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad};
 pub use routes::Route;
 pub use settings::{ConfigureError, LibraryFailure, UserFailure};
-pub(crate) use settings::{FollowChange, FollowError};
+pub(crate) use settings::{FollowChange, FollowError, IndexChangeError};

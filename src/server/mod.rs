@@ -62,7 +62,7 @@ mod stats;
 pub use backup::run_saves;
 pub use client::notify_clients;
 pub use commands::{REDIS_VERSION, answer_peers};
-pub(crate) use commands::{parse_replica_of, record_traffic, reset_libraries, traffic_everywhere};
+pub(crate) use commands::{parse_replica_of, record_traffic, replay_index_edit, reset_libraries, traffic_everywhere};
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};

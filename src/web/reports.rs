@@ -67,6 +67,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     let mut report = json!(status);
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
+    report["search"] = json!(shared.search_figures());
     report["version"] = json!(env!("CARGO_PKG_VERSION"));
     report
 }

@@ -16,6 +16,7 @@ fn questions_about_modules_roles_and_versions_get_true_answers() {
     for (line, expected) in [
         ("MODULE LIST", "name ReJSON ver 80800"),
         ("HELLO", "name bf ver 80800"),
+        ("MODULE LIST", "name search ver 80800"),
         ("MODULE HELP", "MODULE <subcommand>"),
         ("MODULE LOAD x.so", "ERR Kvorum cannot load or unload modules"),
         ("LOLWUT VERSION 5", "Redis ver. 7.4"),

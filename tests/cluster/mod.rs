@@ -1,7 +1,7 @@
 //! Clusters of real nodes: formation, commands over real sockets, failures.
 
 pub mod absences;
-mod acl;
+pub mod acl;
 mod acl_cluster;
 mod addresses;
 mod amplification;
@@ -80,6 +80,7 @@ mod reset_groups;
 mod rollback;
 mod scan_cursors;
 mod scripts;
+mod search;
 mod sentinel;
 mod set_groups;
 mod settings;

@@ -6,8 +6,8 @@ use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
-    BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, JsonError, ListError,
-    PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TransactionError,
+    BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, IndexError, JsonError,
+    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::rdb::DumpError;
@@ -171,6 +171,8 @@ pub enum WireError {
     Json(#[from] JsonError),
     #[error(transparent)]
     Bloom(#[from] BloomError),
+    #[error(transparent)]
+    Index(#[from] IndexError),
     #[error(transparent)]
     Pubsub(#[from] PubsubError),
     #[error(transparent)]
@@ -426,7 +428,7 @@ pub enum WireError {
     #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
     UseClusterFailover,
     /// Our own.
-    #[error("ERR Kvorum cannot load or unload modules; JSON and Bloom filters are built in")]
+    #[error("ERR Kvorum cannot load or unload modules; JSON, Bloom filters and search are built in")]
     NoModules,
 }
 

@@ -328,6 +328,7 @@ impl Declaration {
             | Category::Geo
             | Category::Json
             | Category::Bloom
+            | Category::Search
             | Category::Stream => false,
         };
         is_implied || (self.categories.contains(&category) && !matches!(self.run, Run::Container))

@@ -68,6 +68,7 @@ pub enum Group {
     Transactions,
     Json,
     Bloom,
+    Search,
 }
 
 /// One command's line of a `docs.txt`.
@@ -96,6 +97,7 @@ impl Group {
         Self::Geo,
         Self::Json,
         Self::Bloom,
+        Self::Search,
         Self::Pubsub,
         Self::Generic,
         Self::Transactions,
@@ -124,6 +126,7 @@ impl Group {
             Self::Geo => "geo",
             Self::Json => "json",
             Self::Bloom => "bf",
+            Self::Search => "search",
             Self::Transactions => "transactions",
         }
     }

@@ -50,6 +50,7 @@ pub enum Category {
     Transaction,
     Json,
     Bloom,
+    Search,
 }
 
 /// Advice to cluster clients and proxies: <https://redis.io/docs/latest/develop/reference/command-tips/>.
@@ -130,6 +131,7 @@ impl Category {
         Self::Scripting,
         Self::Json,
         Self::Bloom,
+        Self::Search,
     ];
 
     /// As `COMMAND` prints it, with the `@`.
@@ -158,6 +160,7 @@ impl Category {
             Self::Stream => "@stream",
             Self::Json => "@json",
             Self::Bloom => "@bloom",
+            Self::Search => "@search",
         }
     }
 }

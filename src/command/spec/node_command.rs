@@ -63,6 +63,25 @@ pub enum NodeCommand {
     Replicaof,
     Failover,
     Clusterscan,
+    Search(SearchCommand),
+}
+
+/// FT.*; `FT.CURSOR HELP` is `NodeCommand::Help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SearchCommand {
+    Create,
+    Alter,
+    Drop,
+    AliasAdd,
+    AliasUpdate,
+    AliasDelete,
+    Search,
+    Aggregate,
+    TagValues,
+    Info,
+    List,
+    CursorRead,
+    CursorDelete,
 }
 
 /// The commands that open and close a transaction.

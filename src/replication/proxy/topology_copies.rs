@@ -1,6 +1,7 @@
 //! Carries the topology from a server to a proxy, in pieces that fit into one answer each.
 //!
-//! Users and function libraries can take megabytes, so they are left out if the proxy has their current version.
+//! Users, function libraries and index definitions can take megabytes, so they are left out if the proxy has their
+//! current version.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,7 +28,7 @@ pub(crate) struct TopologyCopies(Mutex<[VecDeque<(Epoch, Bytes)>; 2]>);
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct CopyId {
     epoch: Epoch,
-    /// Whether the copy includes the users and the libraries.
+    /// Whether the copy includes the users, the libraries and the index definitions.
     is_whole: bool,
 }
 
@@ -56,7 +57,7 @@ impl TopologyCopies {
         };
         let kept = &mut self.0.lock()[usize::from(copy.is_whole)];
         if copy.epoch == topology.epoch() && kept.iter().all(|(epoch, _)| *epoch != copy.epoch) {
-            let bytes = if copy.is_whole { topology.encode() } else { topology.without_users_and_libraries().encode() };
+            let bytes = if copy.is_whole { topology.encode() } else { topology.without_large_parts().encode() };
             kept.push_front((copy.epoch, bytes.into()));
             kept.truncate(COPIES_KEPT);
         }
@@ -80,7 +81,7 @@ impl Proxy {
             offset += piece.bytes.len();
             if piece.is_last {
                 let topology = Topology::decode(&self.long_topology.take((), offset).ok()?).ok()?;
-                return Some(if piece.copy.is_whole { topology } else { topology.with_users_and_libraries_of(&known) });
+                return Some(if piece.copy.is_whole { topology } else { topology.with_large_parts_of(&known) });
             }
             request = PieceRequest::Next { copy: piece.copy, offset };
         }

@@ -8,11 +8,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::{Event, GroupId, NodeId, ReplicaId, Topology};
 use crate::config::ConfigTable;
 use crate::raft::{Group, MemoryAccounts, MetaState, Observer, ObserverCell, ReplicaSeed, Space, Walls};
+use crate::replication::replicas::catalog::Catalog;
 
 /// What servers and proxies both start with.
 pub(in crate::replication) struct Basis {
@@ -39,6 +41,7 @@ pub(crate) struct Replicas {
     level: Arc<AtomicU16>,
     pub(super) parameters: Arc<ConfigTable>,
     election_timeout: Duration,
+    pub(super) catalog: Mutex<Arc<Catalog>>,
 }
 
 impl Replicas {
@@ -58,6 +61,7 @@ impl Replicas {
             level,
             parameters,
             election_timeout,
+            catalog: Mutex::default(),
         }
     }
 

@@ -1,7 +1,9 @@
 //! The replicas that run on this node, the topology, and the memory that they take.
 
+mod catalog;
 mod handle;
 mod memory;
 
+pub(crate) use catalog::Catalog;
 pub(super) use handle::{Basis, Replicas, all_groups};
 pub(super) use memory::MEASURE_INTERVAL;

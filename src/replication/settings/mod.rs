@@ -2,6 +2,7 @@
 
 mod cluster_config;
 mod following;
+mod indexes;
 mod key_rollout;
 mod libraries;
 mod users;
@@ -11,5 +12,6 @@ pub(super) use cluster_config::ClusterSettings;
 pub use cluster_config::ConfigureError;
 pub(super) use following::AWAITS_SOURCE;
 pub(crate) use following::{FollowChange, FollowError};
+pub(crate) use indexes::IndexChangeError;
 pub use libraries::LibraryFailure;
 pub use users::UserFailure;

@@ -22,6 +22,7 @@ use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
 use crate::server::commands::scan::append_keys;
+use crate::server::commands::search::drop_all_indexes;
 use crate::server::leader::{Deadline, refusal_of_flush};
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
 use crate::server::state::Shared;
@@ -174,12 +175,21 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
         return across::flush(database, context).await;
     }
     match flush_led(context.shared, database, context.session.protocol).await {
-        Flush::Done => context.reply.ok(),
+        Flush::Done => finish_flush(database, context).await,
         Flush::Refused(error) => error.reply(context.reply),
         // § Neither OK nor an error would be true.
         Flush::Unknown => return Flow::Close,
     }
     Flow::Continue
+}
+
+/// Replies to a flush whose keys are gone. § As in Redis, the search indexes go with the keys of database 0.
+pub(super) async fn finish_flush(database: Option<u8>, context: &mut CommandContext<'_>) {
+    let dropped = if database.unwrap_or(0) == 0 { Box::pin(drop_all_indexes(context.shared)).await } else { Ok(()) };
+    match dropped {
+        Ok(()) => context.reply.ok(),
+        Err(error) => error.reply(context.reply),
+    }
 }
 
 /// Whether the words are SYNC, ASYNC or none.

@@ -21,6 +21,7 @@ mod pubsub;
 mod run;
 mod scan;
 mod scripts;
+mod search;
 mod wait;
 mod watch;
 
@@ -38,4 +39,5 @@ pub use run::{run, run_at_top_level, run_barrier, runs_inline};
 pub use scan::{keys_at, scan_at};
 pub(crate) use scripts::function::reset_libraries;
 pub use scripts::{fetch_scripts, lacks_scripts};
+pub(crate) use search::{check_queued_search, drop_all_indexes, is_search, replay_index_edit, search_together};
 pub use watch::watch_here;

@@ -11,7 +11,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::{self, memory, observe};
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::scripts::{function, script};
-use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, wait, watch};
+use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
 use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
@@ -101,6 +101,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Flushdb => return keyspace::flush(args, Some(context.session.database), context).await,
         NodeCommand::Function(which) => function::run(which, args, context).await,
         NodeCommand::Script(which) => script::run(which, args, context).await,
+        NodeCommand::Search(which) => Box::pin(search::run(which, args, context)).await,
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context).await,

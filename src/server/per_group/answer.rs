@@ -16,6 +16,7 @@ use crate::server::per_group::keyed::{Failure, run_command, submit_write};
 use crate::server::per_group::progress::progress_of;
 use crate::server::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
+use crate::server::per_group::search::search_group;
 use crate::server::per_group::slices::read_slots;
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
@@ -50,6 +51,10 @@ pub async fn answer_for_group(
         }
         Some(Question::Slots(slots, Task::Command)) => {
             outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
+        }
+        Some(Question::Slots(slots, Task::Search { version })) => {
+            let queries = args.get(1).unwrap_or_default();
+            outcome_of(Box::pin(search_group(shared, session, group, (slots, version), queries)).await)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {

@@ -2,7 +2,7 @@
 //!
 //! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
 //! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use
-//! the reads of this folder directly.
+//! the reads of this folder directly. Searches (`search`) are gathered in both modes.
 
 mod answer;
 mod ask_leader;
@@ -14,6 +14,7 @@ mod leaders;
 mod progress;
 mod question;
 mod reads;
+mod search;
 mod slices;
 
 pub use answer::answer_for_group;
@@ -25,4 +26,5 @@ pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_me
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
+pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};
 pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_part, read_slice};

@@ -1,7 +1,7 @@
 //! The questions that a node asks a group's leader, and their answers.
 //!
 //! ```text
-//! question:  one word with a postcard `Question`, then for `Task::Command` the command's words
+//! question:  one word with a postcard `Question`, then the words of a `Task::Command` or a `Task::Search`
 //! answer:    a bulk string with a postcard value, or an error reply
 //! ```
 //!
@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::{CONFIG_LEVEL, SEARCH_LEVEL};
 use crate::command::WireError;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
@@ -53,6 +54,18 @@ pub enum Task<'a> {
     Flush { database: Option<u8> },
     /// The `Bytes` of the command's reply for its keys in the covered slots.
     Command,
+    /// A `Searched`. `version` is that of the origin's index definitions.
+    Search { version: u64 },
+}
+
+impl Task<'_> {
+    /// The feature level that introduced the task. § An older release cannot decode it.
+    pub(crate) fn level(&self) -> u16 {
+        match self {
+            Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => CONFIG_LEVEL,
+            Self::Search { .. } => SEARCH_LEVEL,
+        }
+    }
 }
 
 /// The result of a task, and exactly the slots that it was run on.
@@ -72,7 +85,7 @@ pub struct Drawn {
 }
 
 impl Question<'_> {
-    /// The words to send. `command` is empty except for [`Task::Command`].
+    /// The words to send. `command` is empty except for [`Task::Command`] and [`Task::Search`].
     pub fn words(&self, command: &[&[u8]]) -> OwnedArgs {
         let question = postcard::to_stdvec(self).expect("plain data encodes");
         OwnedArgs::from_words(&[&[&question[..]], command].concat())

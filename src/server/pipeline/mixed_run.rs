@@ -265,6 +265,10 @@ impl Pipeline<'_, '_> {
         let mark = self.output.reply.len();
         if !request.is_plain() {
             answer.tally.done().for_each(|row| self.session.audit(row));
+            if answer.tally.done().any(|row| matches!(row.run, Run::Node(NodeCommand::Flushall | NodeCommand::Flushdb)))
+            {
+                Box::pin(self.drop_indexes_after(request, &answer)).await;
+            }
             answer.tally.note_denials(self.shared, &self.session.client);
             let (tally, shared) = (answer.tally, self.shared.clone());
             offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
@@ -274,9 +278,18 @@ impl Pipeline<'_, '_> {
             self.session.has_published_here = true;
         }
         answer.messages.iter().for_each(|message| message.publish(self.shared));
+        // A transaction that was refused has only its error as a piece.
+        let mut searched = Vec::new();
+        if answer.pieces.len() > 1 && request.commands().first().is_some_and(|first| commands::is_search(first.row)) {
+            searched = Box::pin(commands::search_together(request.commands(), self.shared, self.session)).await;
+        }
         for piece in answer.pieces {
             match piece {
                 Piece::Reply(bytes) => self.output.append_long(&bytes).await,
+                Piece::Command(number) if let Some(reply) = searched.get_mut(number).and_then(Option::take) => {
+                    self.shared.stats.count_reply(request.commands()[number].row, reply.buffer(), Duration::ZERO);
+                    self.output.reply.append_raw(reply.buffer());
+                }
                 Piece::Command(number) => {
                     tokio::task::consume_budget().await;
                     if Box::pin(self.run_queued(&request.commands()[number])).await == Flow::Close {
@@ -297,6 +310,21 @@ impl Pipeline<'_, '_> {
         let usec = i64::try_from(answer.took.as_micros()).unwrap_or(i64::MAX);
         self.note_slow(usec, std::iter::once((index, request.row)));
         Flow::Continue
+    }
+
+    /// Drops the search indexes after a transaction or script that has emptied database 0. § After a SELECT it is not
+    /// known which database a FLUSHDB has emptied, so the indexes stay.
+    async fn drop_indexes_after(&self, request: &Request, answer: &Answer) {
+        let has_run = |name| answer.tally.done().any(|row| row.name == name);
+        let has_selected = has_run("select") || request.commands().iter().any(|command| command.row.name == "select");
+        // § A request that ends in an error may have had its writes discarded.
+        let has_failed = matches!(answer.pieces.first(), Some(Piece::Reply(reply)) if reply.starts_with(b"-"));
+        if !has_failed
+            && (has_run("flushall") || (self.session.database == 0 && !has_selected))
+            && let Err(error) = commands::drop_all_indexes(self.shared).await
+        {
+            tracing::warn!(%error, "a transaction or script has flushed the keys");
+        }
     }
 
     /// Runs a transaction's command that touches no keys.

@@ -9,6 +9,7 @@ use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, Tran
 use crate::protocol::{Args, Reply};
 use crate::replication::Route;
 use crate::server::client::{Queued, Transaction};
+use crate::server::commands::{check_queued_search, is_search};
 use crate::server::evaluate::{Request, Work};
 use crate::server::leader::{moved, refusal_at, target_of};
 use crate::server::pipeline::request_pipeline::Pipeline;
@@ -106,6 +107,10 @@ impl Pipeline<'_, '_> {
             && current < needed
         {
             return Err(WireError::FeatureLevel { needed, current });
+        }
+        let queued: &[Queued] = self.session.transaction.as_ref().expect("the caller has checked").commands();
+        if is_search(row) || queued.first().is_some_and(|first| is_search(first.row)) {
+            check_queued_search(row, queued, self.session)?;
         }
         // In plain mode, shard channels belong to no slot.
         let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));

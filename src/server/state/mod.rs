@@ -11,6 +11,7 @@
 //! `saves` knows of the backups under way. `users` holds the ACL users that are in force.
 //! `tickets` numbers the writes that this node forwards, and `seen_messages` drops second copies of their messages.
 //! `departures` keeps those writes behind the withdrawals of blocked clients that have gone.
+//! `searches` holds the cursors of aggregates, and the permits and figures of `FT.*`.
 
 mod budget;
 mod client_ids;
@@ -29,6 +30,7 @@ mod running_scripts;
 mod saves;
 mod scan_marks;
 mod script_flushes;
+mod searches;
 mod seen_messages;
 mod shared;
 mod slot_intents;
@@ -55,6 +57,7 @@ pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use saves::{SaveFigures, SyncOptions};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;
+pub(crate) use searches::{Cursor, SearchFigures};
 pub(crate) use seen_messages::MessageId;
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;

@@ -32,6 +32,7 @@ use crate::server::state::running_scripts::RunningScripts;
 use crate::server::state::saves::Saves;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::script_flushes::ScriptFlushes;
+use crate::server::state::searches::{SearchFigures, Searches};
 use crate::server::state::seen_messages::SeenMessages;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
@@ -79,6 +80,7 @@ pub struct Shared {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) departures: Arc<Departures>,
     pub(crate) seen_messages: SeenMessages,
+    pub(crate) searches: Searches,
     pub saves: Saves,
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
@@ -135,6 +137,7 @@ impl Shared {
         let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
         let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
+        let clients = Clients::new(ids, Budget::new(parameters.clone()));
         Self {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
@@ -143,7 +146,8 @@ impl Shared {
             monitors: Monitors::new(parameters.clone(), remote_listeners.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
             tracker: Tracker::new(parameters.clone(), relay.clone()),
-            clients: Clients::new(ids, Budget::new(parameters.clone())),
+            searches: Searches::new(clients.budget.clone()),
+            clients,
             relay,
             remote_listeners,
             command_names: CommandNames::new(&config.renamed_commands, is_command).expect("the start has checked them"),
@@ -238,6 +242,10 @@ impl Shared {
         self.rates.sample(Boottime::now(), totals);
     }
 
+    pub(crate) fn search_figures(&self) -> SearchFigures {
+        self.searches.figures(&self.replication)
+    }
+
     /// From the other nodes, and to them.
     pub fn peer_bytes(&self) -> (u64, u64) {
         let peers = self.replication.peers.states();
@@ -264,6 +272,13 @@ impl Shared {
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);
         self.pubsub.metrics.clients.set(self.pubsub.figures().clients as f64);
         self.pubsub.metrics.mailbox_bytes.set(self.clients.mailbox_bytes() as f64);
+        let search = self.search_figures();
+        node.search_indexes.set(search.indexes as f64);
+        node.search_documents.set(search.documents as f64);
+        node.search_bytes.set(search.bytes as f64);
+        node.search_backlog_keys.set(search.backlog_keys as f64);
+        node.search_backlog_key_slots.set(search.backlog_key_slots as f64);
+        node.search_cursors.set(search.cursors as f64);
         for group in groups {
             let term = hints.leader(group.id()).map_or(0, |leader| leader.term);
             group.sample_metrics(term, replication.routes.is_led(group.id()));

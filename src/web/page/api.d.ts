@@ -10,6 +10,18 @@ export interface Cluster {
   groups: Group[];
   moves: Move[];
   zone_warnings: string[];
+  search: Search;
+}
+
+export interface Search {
+  indexes: number;
+  documents: number;
+  bytes: number;
+  backlog_keys: number;
+  backlog_key_slots: number;
+  paused: number;
+  queries: number;
+  query_micros: number;
 }
 
 export interface Member {

@@ -5,7 +5,7 @@ import { pointAtChart, showCharts } from './charts.js';
 import { byId, update } from './dom.js';
 import { plural, time } from './format.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
-import { showEvents, showGroups, showNodes } from './tables.js';
+import { showEvents, showGroups, showNodes, showSearch } from './tables.js';
 
 /** @typedef {{ cluster: Cluster, events: Events, slots: SlotMap, traffic: Traffic }} Reports */
 
@@ -41,6 +41,7 @@ async function refresh() {
   showNodes(cluster, traffic);
   showSlots(cluster, slotMap);
   showGroups(cluster);
+  showSearch(cluster);
   showEvents(events);
   byId('details').hidden = false;
   byId('details').classList.remove('stale');

@@ -1,4 +1,4 @@
-// The lists of nodes, groups and events.
+// The lists of nodes, groups and events, and the figures of search indexes.
 
 /** @import { Cluster, Events, Member, Replica, Traffic } from './api.js' */
 import { byId, element, groupLabel, update } from './dom.js';
@@ -56,6 +56,22 @@ export function showGroups(cluster) {
     ];
   });
   showTable('groups', ['Group', 'Leader', 'Replicas', 'Slots', 'Keys', 'Lag (entries)'], rows);
+}
+
+/** @type {(cluster: Cluster) => void} */
+export function showSearch({ search }) {
+  byId('search-card').hidden = search.indexes === 0;
+  const row = [
+    count(search.indexes),
+    count(search.documents),
+    bytes(search.bytes),
+    count(search.backlog_keys),
+    search.paused > 0 ? element('span', 'badge bad', 'waiting for memory') : count(search.backlog_key_slots),
+    count(search.queries),
+    search.queries > 0 ? `${(search.query_micros / search.queries / 1000).toFixed(1)} ms` : '–',
+  ];
+  const headings = ['Indexes', 'Documents', 'Memory', 'Keys to index', 'Key slots to scan', 'Queries', 'Mean time'];
+  showTable('search', headings, [row]);
 }
 
 /** @type {(report: Events) => void} */

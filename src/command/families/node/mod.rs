@@ -8,6 +8,7 @@ mod keyspace;
 mod monitoring;
 mod pubsub;
 mod scripting;
+mod search;
 mod server;
 mod transaction;
 
@@ -25,6 +26,7 @@ pub const FAMILY: Family = Family {
         monitoring::commands,
         pubsub::commands,
         scripting::commands,
+        search::commands,
         cluster::commands,
     ],
 };

@@ -12,7 +12,7 @@ use crate::protocol::{OwnedArgs, Reply};
 use crate::random;
 use crate::server::client::{Flow, Session, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::keyspace::drawn_index;
+use crate::server::commands::keyspace::{drawn_index, finish_flush};
 use crate::server::commands::scan::append_keys;
 use crate::server::per_group::{
     Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots, write_slots,
@@ -131,7 +131,7 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
     let (row, args) = bare_command(if database.is_some() { "flushdb" } else { "flushall" });
     let words = |slots| Question::Slots(slots, Task::Flush { database }).words(&[]);
     match write_slots::<()>(context.shared, context.session, (row, &args.args()), SlotSet::ALL, words).await {
-        Ok(_) => context.reply.ok(),
+        Ok(_) => finish_flush(database, context).await,
         Err(WriteError::Refused(error @ WireError::PartlyDone { .. })) => {
             context.session.audit(row);
             error.reply(context.reply);

@@ -9,7 +9,9 @@ use crate::cluster::GroupId;
 use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
-use crate::server::state::{ClientFilter, SaveFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys};
+use crate::server::state::{
+    ClientFilter, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
+};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -23,6 +25,7 @@ pub enum Section {
     Replication,
     Cpu,
     Modules,
+    Search,
     Commandstats,
     Errorstats,
     Latencystats,
@@ -33,7 +36,7 @@ pub enum Section {
 }
 
 impl Section {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Server,
         Self::Clients,
         Self::Memory,
@@ -42,6 +45,7 @@ impl Section {
         Self::Replication,
         Self::Cpu,
         Self::Modules,
+        Self::Search,
         Self::Commandstats,
         Self::Errorstats,
         Self::Latencystats,
@@ -60,6 +64,7 @@ impl Section {
             Self::Replication => "Replication",
             Self::Cpu => "CPU",
             Self::Modules => "Modules",
+            Self::Search => "Search",
             Self::Commandstats => "Commandstats",
             Self::Errorstats => "Errorstats",
             Self::Latencystats => "Latencystats",
@@ -81,6 +86,7 @@ impl Section {
             | Self::Replication
             | Self::Cpu
             | Self::Modules
+            | Self::Search
             | Self::Errorstats
             | Self::Cluster
             | Self::Keyspace
@@ -115,6 +121,7 @@ pub struct Figures {
     pub disk_full: bool,
     pub storage: Storage,
     pub saves: SaveFigures,
+    pub search: SearchFigures,
     /// This node's replicas, in the order of their groups.
     pub groups: Vec<GroupFigures>,
     /// The keys of the whole cluster, with `--cluster-enabled no`.
@@ -246,6 +253,7 @@ impl Figures {
         Self {
             following: shared.replication.settings.follow_status_here(),
             is_loading: shared.is_loading.load(Ordering::Acquire),
+            search: shared.search_figures(),
             is_plain: !shared.config.cluster_enabled,
             server: server(shared, parameter("hz").unwrap_or_default()),
             clients: clients(shared),

@@ -99,6 +99,7 @@ pub fn render(sections: &BTreeSet<Section>, figures: &Figures) -> String {
             Section::Replication => replication(figures, &mut text),
             Section::Cpu => cpu(figures, &mut text),
             Section::Modules => modules(&mut text),
+            Section::Search => search(figures, &mut text),
             Section::Commandstats => command_stats(figures, &mut text),
             Section::Errorstats => error_stats(figures, &mut text),
             Section::Latencystats => latency_stats(figures, &mut text),
@@ -361,6 +362,22 @@ fn modules(text: &mut Text) {
             "module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]"
         ));
     }
+}
+
+fn search(Figures { search, .. }: &Figures, text: &mut Text) {
+    text.field("search_number_of_indexes", search.indexes);
+    text.field("search_total_indexed_documents", search.documents);
+    text.bytes("search_used_memory_indexes", search.bytes);
+    text.field("search_used_memory_vector_index", search.vector_bytes);
+    text.field("search_errors_indexing_failures", search.failures);
+    text.field("search_backlog_keys", search.backlog_keys);
+    text.field("search_backlog_key_slots", search.backlog_key_slots);
+    text.field("search_unlinked_vectors", search.unlinked_vectors);
+    text.field("search_paused_scans", search.paused);
+    text.field("search_cursors", search.cursors);
+    text.field("search_used_memory_cursors", search.cursor_bytes);
+    text.field("search_total_queries_processed", search.queries);
+    text.field("search_total_query_execution_time_ms", search.query_micros / 1000);
 }
 
 fn source_link(FollowStatus { host, port, offset, link, .. }: &FollowStatus, text: &mut Text) {

@@ -1,0 +1,133 @@
+//! One `FT.*` command: the index that it names, whether its user may use that index, and its question to the leaders.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use crate::acl::PrefixAccess;
+use crate::command::{AclError, IndexError, Row, SearchCommand, WireError};
+use crate::protocol::Args;
+use crate::raft::IndexId;
+use crate::replication::Catalog;
+use crate::search::{Definition, SearchError};
+use crate::server::client::Session;
+use crate::server::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
+use crate::server::state::Shared;
+use crate::slot::SlotSet;
+
+/// Why a command has no result.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Failure {
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error(transparent)]
+    Search(#[from] SearchError),
+    /// The command has to begin again with the definitions of this version, or a later one.
+    #[error("{}", IndexError::Changing)]
+    Outdated(u64),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub command: SearchCommand,
+    pub row: &'static Row,
+    pub args: Args<'a>,
+}
+
+/// An index as a client has named it.
+#[derive(Clone)]
+pub(super) struct Named {
+    name: Bytes,
+    pub id: IndexId,
+    pub definition: Arc<Definition>,
+}
+
+/// For one query, each group's encoded answer or the first error.
+pub(super) type Answers = Result<Vec<Bytes>, Failure>;
+
+impl From<IndexError> for Failure {
+    fn from(error: IndexError) -> Self {
+        Self::Wire(error.into())
+    }
+}
+
+impl From<AclError> for Failure {
+    fn from(error: AclError) -> Self {
+        Self::Wire(error.into())
+    }
+}
+
+impl Call<'_> {
+    /// The index with this name or alias, if the user may read all its keys.
+    pub fn find(&self, name: &[u8], catalog: &Catalog, shared: &Shared, session: &Session) -> Result<Named, Failure> {
+        let (id, definition) = catalog.find(name).ok_or(SearchError::UnknownIndex)?;
+        self.check(&definition, PrefixAccess::Read, shared, session)?;
+        Ok(Named { name: Bytes::copy_from_slice(name), id, definition })
+    }
+
+    /// § The user must have this access to every key that the index can hold.
+    pub fn check(
+        &self,
+        definition: &Definition,
+        access: PrefixAccess,
+        shared: &Shared,
+        session: &Session,
+    ) -> Result<(), AclError> {
+        let checked = session.permissions.check_prefixes((self.row, &self.args), &definition.prefixes, access);
+        checked.inspect_err(|error| session.note_refusal(error, shared))
+    }
+
+    /// Asks all groups one query.
+    pub async fn ask(
+        &self,
+        index: &Named,
+        kind: QueryKind,
+        catalog: &Catalog,
+        shared: &Arc<Shared>,
+        session: &mut Session,
+    ) -> Answers {
+        let mut answers = ask_together(vec![(*self, index, kind)], catalog, shared, session).await?;
+        answers.pop().expect("each query has its answers")
+    }
+}
+
+/// Asks all groups these queries, of which there is at least one. § Each group answers them all from one cut.
+pub(super) async fn ask_together(
+    asked: Vec<(Call<'_>, &Named, QueryKind)>,
+    catalog: &Catalog,
+    shared: &Arc<Shared>,
+    session: &mut Session,
+) -> Result<Vec<Answers>, Failure> {
+    let task = Task::Search { version: catalog.version() };
+    let (needed, current) = (task.level(), shared.replication.replicas.newest_topology().level());
+    if current < needed {
+        return Err(WireError::FeatureLevel { needed, current }.into());
+    }
+    let (calls, queries): (Vec<_>, Vec<_>) = asked
+        .into_iter()
+        .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
+        .unzip();
+    let (encoded, (first, _)) = (postcard::to_stdvec(&queries).expect("plain data encodes"), calls[0]);
+    let words = |slots| Question::Slots(slots, task).words(&[&encoded]);
+    let parts = read_slots(shared, session, (first.row, &first.args), SlotSet::ALL, words).await?;
+    let mut found = Vec::new();
+    for Covered { value, .. } in parts {
+        match value {
+            Searched::Outdated(version) => return Err(Failure::Outdated(version)),
+            Searched::Found(answers) if answers.len() == calls.len() => found.push(answers),
+            Searched::Found(_) => return Err(WireError::Misunderstood.into()),
+        }
+    }
+    // § The user may have lost a permission while the question waited or was repeated.
+    session.refresh_permissions(shared);
+    let answers_of = |(at, (call, index)): (usize, &(Call<'_>, &Named))| -> Answers {
+        call.check(&index.definition, PrefixAccess::Read, shared, session)?;
+        found.iter().map(|answers| answers[at].clone().map_err(|text| WireError::Relayed(text).into())).collect()
+    };
+    Ok(calls.iter().enumerate().map(answers_of).collect())
+}
+
+pub(super) fn decode<T: DeserializeOwned>(answers: &[Bytes]) -> Result<Vec<T>, WireError> {
+    answers.iter().map(|answer| postcard::from_bytes(answer).map_err(|_| WireError::Misunderstood)).collect()
+}

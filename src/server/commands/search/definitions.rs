@@ -1,0 +1,228 @@
+//! The commands that create, alter, drop, name and describe indexes.
+//!
+//! They also work while the cluster follows a Redis, because an index changes no key. Only DD is refused then.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::acl::PrefixAccess;
+use crate::cluster::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
+use crate::command::{self, IndexError, SearchCommand, WireError, check_index_path};
+use crate::protocol::OwnedArgs;
+use crate::replication::{Catalog, IndexChangeError};
+use crate::search::{Definition, IndexStats, KeyType, Part, SearchError};
+use crate::server::client::Session;
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::search::call::{Call, Failure, Named, decode};
+use crate::server::per_group::{IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
+use crate::server::state::Shared;
+use crate::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
+
+/// How long a change waits behind other clients' changes.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How many keys DD deletes in each group at a time.
+const DELETED_COUNT_MAX: usize = 1000;
+/// DD gives up after so many rounds beyond twice those that the keys at its start need.
+const EXTRA_ROUNDS_MAX: u64 = 16;
+
+pub(super) async fn create(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
+    if context.session.database != 0 {
+        return Err(IndexError::Database.into());
+    }
+    let definition = Definition::parse(&call.args.iter().skip(1).collect::<Vec<_>>())?;
+    call.check(&definition, PrefixAccess::Read, context.shared, context.session)?;
+    // Libraries send FT.CREATE at every start. That costs no entry, and works without a quorum.
+    if catalog.find(&definition.name).is_some() {
+        return Err(SearchError::IndexExists.into());
+    }
+    let words = admit(&definition, context.shared)?;
+    change(IndexEdit::Create { words }, context.shared).await.map(|()| context.reply.ok())
+}
+
+pub(super) async fn alter(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
+    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
+    let altered = index.definition.with_fields(&call.args.iter().skip(2).collect::<Vec<_>>())?;
+    let words = admit(&altered, context.shared)?;
+    change(IndexEdit::Alter { id: index.id.0, words }, context.shared).await.map(|()| context.reply.ok())
+}
+
+/// The words to store, unless a path is malformed or the node refuses writes for lack of memory.
+fn admit(definition: &Definition, shared: &Shared) -> Result<Vec<Bytes>, WireError> {
+    if definition.key_type == KeyType::Json {
+        definition.identifiers().try_for_each(check_index_path)?;
+    }
+    let words = definition.to_words();
+    let bytes = words.iter().map(|word| word.len() as u64).sum();
+    if shared.lacks_memory(bytes) { Err(WireError::OutOfMemory) } else { Ok(words) }
+}
+
+/// § With DD the definition is dropped last, so the command can be repeated after any failure.
+pub(super) async fn drop_index(
+    call: Call<'_>,
+    catalog: &Catalog,
+    context: &mut CommandContext<'_>,
+) -> Result<(), Failure> {
+    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
+    match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
+        // Older releases of redis-py send an empty word in place of DD.
+        [] | [b""] => (),
+        [word] if word.eq_ignore_ascii_case(b"dd") => delete_keys(call, &index, catalog, context).await?,
+        [word] => return Err(SearchError::UnknownArgument(WireError::echo(word)).into()),
+        _ => return Err(WireError::WrongArity(call.row.name).into()),
+    }
+    change(IndexEdit::Drop { id: index.id.0 }, context.shared).await.map(|()| context.reply.ok())
+}
+
+async fn delete_keys(
+    call: Call<'_>,
+    index: &Named,
+    catalog: &Catalog,
+    CommandContext { shared, session, .. }: &mut CommandContext<'_>,
+) -> Result<(), Failure> {
+    let mut rounds_left = None;
+    while rounds_left != Some(0) {
+        let answers = call.ask(index, QueryKind::Keys(DELETED_COUNT_MAX), catalog, shared, session).await?;
+        call.check(&index.definition, PrefixAccess::ReadWrite, shared, session)?;
+        let parts: Vec<Part> = decode(&answers)?;
+        let keys: Vec<&[u8]> = parts.iter().flat_map(|part| &part.rows).map(|row| &row.key[..]).collect();
+        let total: u64 = parts.iter().map(|part| part.total).sum();
+        if !keys.is_empty() {
+            // Indexes cover database 0, whichever the client has selected.
+            let selected = std::mem::take(&mut session.database);
+            let deleted = unlink(&keys, shared, session).await;
+            session.database = selected;
+            deleted?;
+        }
+        if keys.len() as u64 >= total {
+            return Ok(());
+        }
+        rounds_left = Some(rounds_left.unwrap_or(2 * total / DELETED_COUNT_MAX as u64 + EXTRA_ROUNDS_MAX) - 1);
+    }
+    Err(IndexError::StillWritten.into())
+}
+
+async fn unlink(keys: &[&[u8]], shared: &Arc<Shared>, session: &mut Session) -> Result<(), WireError> {
+    let row = command::table::lookup(b"unlink").expect("the table has this command");
+    let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
+    let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
+    let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&Merge::Sum.part(&args, &slots));
+    match write_slots::<Bytes>(shared, session, (row, &args), slots, words).await {
+        Ok(_) => Ok(()),
+        Err(WriteError::Refused(error)) => Err(error),
+        Err(WriteError::Unknown) => Err(IndexError::DeletionUnknown.into()),
+    }
+}
+
+pub(super) async fn set_alias(
+    call: Call<'_>,
+    catalog: &Catalog,
+    CommandContext { shared, session, reply }: &mut CommandContext<'_>,
+) -> Result<(), Failure> {
+    let (name, aliases) = (&call.args[2], catalog.stored().aliases());
+    if catalog.find(name).is_none() || aliases.contains_key(name) {
+        return Err(IndexError::AliasTarget.into());
+    }
+    let (id, alias) = (call.find(name, catalog, shared, session)?.id.0, Bytes::copy_from_slice(&call.args[1]));
+    let edit = if call.command == SearchCommand::AliasUpdate && aliases.contains_key(&alias) {
+        // § The alias is taken from its present index, so the user needs access to that index too.
+        call.find(&alias, catalog, shared, session)?;
+        IndexEdit::UpdateAlias { alias, id }
+    } else {
+        IndexEdit::AddAlias { alias, id }
+    };
+    match change(edit, shared).await {
+        Err(Failure::Search(SearchError::IndexExists)) => Err(IndexError::AliasIsIndex.into()),
+        Err(Failure::Wire(WireError::Index(IndexError::AliasExists))) if call.command == SearchCommand::AliasUpdate => {
+            Err(Failure::Outdated(0))
+        }
+        result => result.map(|()| reply.ok()),
+    }
+}
+
+pub(super) async fn delete_alias(
+    call: Call<'_>,
+    catalog: &Catalog,
+    context: &mut CommandContext<'_>,
+) -> Result<(), Failure> {
+    let (alias, _) = catalog.stored().aliases().get_key_value(&call.args[1]).ok_or(IndexError::UnknownAlias)?;
+    let id = call.find(alias, catalog, context.shared, context.session)?.id.0;
+    change(IndexEdit::DeleteAlias { alias: alias.clone(), id }, context.shared).await.map(|()| context.reply.ok())
+}
+
+pub(super) fn list(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) {
+    let permissions = &context.session.permissions;
+    let is_readable = |definition: &&Arc<Definition>| {
+        permissions.check_prefixes((call.row, &call.args), &definition.prefixes, PrefixAccess::Read).is_ok()
+    };
+    let readable: Vec<_> = catalog.definitions().filter(is_readable).collect();
+    context.reply.set(readable.len());
+    readable.iter().for_each(|definition| context.reply.bulk(&definition.name));
+}
+
+pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
+    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
+    let answers = call.ask(&index, QueryKind::Report, catalog, context.shared, context.session).await?;
+    let (mut stats, mut stale_count, mut groups) = (IndexStats::default(), 0, BTreeSet::new());
+    for report in decode::<IndexReport>(&answers)? {
+        stats.documents += report.documents;
+        // A group answers twice if it gains a slot meanwhile.
+        if groups.insert(report.group) {
+            stats += IndexStats { documents: 0, ..report.stats };
+            stale_count += report.stale_bucket_count;
+        }
+    }
+    let stale_part = stale_count as f64 / KEY_SLOT_COUNT as f64;
+    index.definition.reply_info(&stats, 1.0 - stale_part.min(1.0), context.reply);
+    Ok(())
+}
+
+/// Drops every definition, as Redis does after FLUSHALL and after FLUSHDB in database 0. A cluster without indexes
+/// needs no quorum of the meta group for this.
+pub(crate) async fn drop_all_indexes(shared: &Shared) -> Result<(), WireError> {
+    let has_level = shared.replication.replicas.newest_topology().level() >= SEARCH_LEVEL;
+    if !has_level || shared.replication.settings.catalog().await.stored().iter().len() == 0 {
+        return Ok(());
+    }
+    let dropped = change(IndexEdit::DropAll, shared).await;
+    dropped.map_err(|failure| IndexError::KeptAfterFlush(failure.to_string()).into())
+}
+
+/// Makes a change on behalf of a followed Redis. False if it has to be tried again.
+pub(crate) async fn replay_index_edit(edit: IndexEdit, shared: &Shared) -> Result<bool, String> {
+    match change(edit, shared).await {
+        Ok(()) => Ok(true),
+        Err(
+            Failure::Outdated(_)
+            | Failure::Search(SearchError::IndexExists)
+            | Failure::Wire(WireError::Index(
+                IndexError::NoQuorum(_) | IndexError::Unknown(_) | IndexError::TooManyChanges,
+            )),
+        ) => Ok(false),
+        Err(failure) => Err(failure.to_string()),
+    }
+}
+
+async fn change(edit: IndexEdit, shared: &Shared) -> Result<(), Failure> {
+    // § Checked here as well as at apply, because the change itself has to fit into the meta group's log.
+    if edit.bytes() > INDEXES_BYTES_MAX {
+        return Err(IndexError::TooLarge.into());
+    }
+    let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.searches.changing.acquire()).await;
+    let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
+    let Err(error) = shared.replication.settings.change_indexes(edit).await else { return Ok(()) };
+    Err(match error {
+        IndexChangeError::Level(current) => WireError::FeatureLevel { needed: SEARCH_LEVEL, current }.into(),
+        IndexChangeError::NoQuorum(reason) => IndexError::NoQuorum(reason).into(),
+        IndexChangeError::Unknown(reason) => IndexError::Unknown(reason).into(),
+        // This node has applied the refusal, and so the change that caused it.
+        IndexChangeError::Refused(IndexRefusal::Outdated) => Failure::Outdated(0),
+        IndexChangeError::Refused(IndexRefusal::IndexExists) => SearchError::IndexExists.into(),
+        IndexChangeError::Refused(IndexRefusal::AliasExists) => IndexError::AliasExists.into(),
+        IndexChangeError::Refused(IndexRefusal::TooLarge) => IndexError::TooLarge.into(),
+        IndexChangeError::Refused(IndexRefusal::TooManyIndexes) => IndexError::TooManyIndexes.into(),
+        IndexChangeError::Refused(IndexRefusal::TooManyAliases) => IndexError::TooManyAliases.into(),
+    })
+}

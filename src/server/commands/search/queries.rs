@@ -1,0 +1,170 @@
+//! FT.SEARCH, FT.AGGREGATE and FT.TAGVALS: parses them, asks the leaders, and merges their parts into the reply.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::clock::Boottime;
+use crate::command::{SearchCommand, WireError};
+use crate::protocol::{REPLY_BYTES_MAX, Reply};
+use crate::replication::Catalog;
+use crate::search::{Aggregation, Budget, Definition, Request, SearchError};
+use crate::server::client::{Session, compute_reply, offload_if_long};
+use crate::server::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
+use crate::server::per_group::{QueryKind, borrowed, query_time_max};
+use crate::server::state::{Cursor, Shared};
+
+/// The limit on the words of a query, or of all queries of a transaction. They are sent to every group.
+const QUERY_BYTES_MAX: usize = 32 << 20;
+/// The parts of a search are merged on the worker if they are smaller than this.
+const LONG_BYTES_MIN: usize = 64 << 10;
+
+/// How the parts of a query become its reply.
+enum Merge {
+    Search(Request),
+    Aggregate(Aggregation),
+    TagValues,
+}
+
+/// One reply for each call. A call's own error is its reply, and leaves the others alone.
+pub(super) async fn answer_all(
+    calls: &[Call<'_>],
+    catalog: &Catalog,
+    shared: &Arc<Shared>,
+    session: &mut Session,
+) -> Result<Vec<Reply>, Failure> {
+    if calls.iter().map(|call| call.args.span()).sum::<usize>() > QUERY_BYTES_MAX {
+        return Err(SearchError::Limit { what: "bytes in a query", max: QUERY_BYTES_MAX }.into());
+    }
+    let (began, mut plans) = (Boottime::now(), Vec::new());
+    for call in calls {
+        plans.push(plan(call, catalog, shared, session).await);
+        tokio::task::consume_budget().await;
+    }
+    let mut asked = Vec::new();
+    for (call, plan) in calls.iter().zip(&plans) {
+        asked.extend(plan.iter().map(|(index, kind, _)| (*call, index, kind.clone())));
+    }
+    let answers = if asked.is_empty() { Vec::new() } else { ask_together(asked, catalog, shared, session).await? };
+    let (query_count, mut answers, mut replies) = (answers.len(), answers.into_iter(), Vec::new());
+    let mut bytes_left = REPLY_BYTES_MAX;
+    for plan in plans {
+        let reply = match plan {
+            Ok((index, _, merge)) => {
+                let answers = answers.next().expect("each query has its answers");
+                finish(merge, index.definition, answers, shared, session).await
+            }
+            Err(failure) => Err(failure),
+        };
+        let reply = reply.and_then(|reply| {
+            bytes_left = bytes_left.checked_sub(reply.total_len()).ok_or(WireError::ReplyTooLarge)?;
+            Ok(reply)
+        });
+        replies.push(reply.unwrap_or_else(|failure| refusal(&failure, session)));
+        tokio::task::consume_budget().await;
+    }
+    shared.searches.count_queries(query_count, Boottime::now().saturating_since(began));
+    Ok(replies)
+}
+
+pub(super) fn refusal(failure: &Failure, session: &Session) -> Reply {
+    let mut reply = Reply::new(session.protocol);
+    reply.error(&failure.to_string());
+    reply
+}
+
+/// § A malformed query is refused here, before any leader is asked.
+async fn plan(
+    call: &Call<'_>,
+    catalog: &Catalog,
+    shared: &Shared,
+    session: &Session,
+) -> Result<(Named, QueryKind, Merge), Failure> {
+    let index = call.find(&call.args[1], catalog, shared, session)?;
+    let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
+    let (command, definition) = (call.command, index.definition.clone());
+    let parse = move || -> Result<_, SearchError> {
+        Ok(if command == SearchCommand::Search {
+            (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
+        } else if command == SearchCommand::Aggregate {
+            (Merge::Aggregate(Aggregation::parse(&definition, &borrowed(&words))?), QueryKind::Aggregate(words))
+        } else {
+            (Merge::TagValues, QueryKind::TagValues(words[0].clone()))
+        })
+    };
+    let (merge, kind) = offload_if_long(call.args.span(), parse).await.ok_or(WireError::ClusterDown)??;
+    Ok((index, kind, merge))
+}
+
+async fn finish(
+    merge: Merge,
+    definition: Arc<Definition>,
+    answers: Answers,
+    shared: &Arc<Shared>,
+    session: &Session,
+) -> Result<Reply, Failure> {
+    let (answers, node, user) = (answers?, shared.clone(), session.client.user());
+    // The stages of an aggregate can take long even for few rows.
+    let is_long =
+        matches!(merge, Merge::Aggregate(_)) || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
+    let write = move |reply: &mut Reply| {
+        let written = match merge {
+            Merge::Search(request) => reply_search(&request, &answers, reply),
+            Merge::Aggregate(aggregation) => reply_aggregate(&aggregation, &answers, (user, definition), &node, reply),
+            Merge::TagValues => reply_tag_values(&answers, reply),
+        };
+        if let Err(failure) = written {
+            reply.truncate(0);
+            reply.error(&failure.to_string());
+        }
+    };
+    if is_long {
+        // The work is dropped only when the node stops.
+        return Ok(compute_reply(write, shared, session).await.ok_or(WireError::ClusterDown)?);
+    }
+    let mut reply = Reply::new(session.protocol);
+    write(&mut reply);
+    Ok(reply)
+}
+
+fn reply_search(request: &Request, answers: &[Bytes], reply: &mut Reply) -> Result<(), Failure> {
+    request.reply(&request.merge(decode(answers)?), reply);
+    Ok(())
+}
+
+/// A cursor belongs to the `user`, and to the index of the `definition`.
+fn reply_aggregate(
+    aggregation: &Aggregation,
+    answers: &[Bytes],
+    (user, definition): (Bytes, Arc<Definition>),
+    shared: &Shared,
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (request, began) = (aggregation.request(), Boottime::now());
+    let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
+    let mut table = aggregation.run(request.merge(decode(answers)?), &Budget { is_over: &is_over })?;
+    let Some(options) = aggregation.cursor() else {
+        table.reply_next(usize::MAX, reply);
+        return Ok(());
+    };
+    reply.array(2);
+    table.reply_next(options.count, reply);
+    let idle_time_max = Duration::from_millis(options.idle_ms_max);
+    let id = match table.is_empty() {
+        true => 0,
+        false => {
+            shared.searches.open_cursor(Cursor { table, user, definition, count: options.count, idle_time_max })?
+        }
+    };
+    reply.integer(id.cast_signed());
+    Ok(())
+}
+
+fn reply_tag_values(answers: &[Bytes], reply: &mut Reply) -> Result<(), Failure> {
+    let tags: BTreeSet<Bytes> = decode::<Vec<Bytes>>(answers)?.into_iter().flatten().collect();
+    reply.set(tags.len());
+    tags.iter().for_each(|tag| reply.bulk(tag));
+    Ok(())
+}
