@@ -18,7 +18,7 @@ use crate::config::{Config, ConfigTable};
 pub(crate) const SETTINGS_FIELD: &[u8] = b"kvorum-settings";
 /// Enough for the largest set of users with every byte encoded.
 const FIELD_BYTES_MAX: usize = 4 * USERS_BYTES_MAX;
-const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+pub(super) const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 #[derive(Debug, Default)]
 pub(crate) struct CarriedSettings {

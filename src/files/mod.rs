@@ -2,9 +2,10 @@
 //!
 //! `settings` reads the configuration, and `config_file` rewrites it. `flag_record`, `password_record` and
 //! `password_history` remember what a node was started with. `backup_file` writes a file privately, and whole or not at
-//! all. `backup_settings` has the users and settings that a backup can carry.
+//! all. `backup_settings` has the users and settings that a backup can carry, and `backup_indexes` its search indexes.
 
 mod backup_file;
+mod backup_indexes;
 mod backup_settings;
 mod config_file;
 mod flag_record;
@@ -13,6 +14,7 @@ mod password_record;
 mod settings;
 
 pub use backup_file::{PartialFile, is_backup, temporary_file};
+pub(crate) use backup_indexes::{INDEXES_FIELD, add_carried_indexes, indexes_field};
 pub(crate) use backup_settings::{CarriedError, CarriedSettings, SETTINGS_FIELD, settings_field};
 pub use config_file::rewrite_config_file;
 pub(crate) use config_file::{replace_contents, rewrite_settings};

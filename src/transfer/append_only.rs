@@ -18,8 +18,9 @@ use super::images::write_images;
 use super::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 use crate::client::progress;
 use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
+use crate::cluster::{LATEST_LEVEL, StoredIndexes};
 use crate::command::{OpCode, Outline, op};
+use crate::files::indexes_field;
 use crate::files::temporary_file;
 use crate::keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
@@ -32,6 +33,7 @@ const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 struct Replay {
     keyspace: Keyspace,
     libraries: Sources,
+    indexes: StoredIndexes,
     dialect: JsonDialect,
     op_count: u64,
     now: Timestamp,
@@ -85,6 +87,7 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
     let mut replay = Replay {
         keyspace,
         libraries: Sources::new(),
+        indexes: StoredIndexes::default(),
         dialect: JsonDialect::default(),
         op_count: 0,
         now: Timestamp::wall_now(),
@@ -159,7 +162,7 @@ impl Replay {
     }
 
     fn apply(&mut self, writes: &mut Writes) -> Result<(), ReplayError> {
-        let (Writes { ops, library_steps, .. }, keyspace) = (writes.take(), &self.keyspace);
+        let (Writes { ops, library_steps, index_steps, .. }, keyspace) = (writes.take(), &self.keyspace);
         let mut ops = ops.freeze();
         while let Some(op) = op::decode(&mut ops).expect("a plan wrote it") {
             self.op_count += 1;
@@ -173,11 +176,20 @@ impl Replay {
                 return Err(ReplayError::Failed { command: Outline::of(&op).shown(), message });
             }
         }
+        for step in index_steps {
+            let result = step.edit(&self.indexes).map_or(Ok(()), |edit| self.indexes.try_edit(&edit));
+            result.map_err(|_| ReplayError::failed("ft.create", "a cluster cannot hold that many definitions"))?;
+        }
         library_steps.into_iter().try_for_each(|step| step.apply(&mut self.libraries))
     }
 
     fn save(self, file: File) -> io::Result<File> {
-        let head = file_head(Version::REDIS_8_8, &[], &self.libraries.values().map(Vec::as_slice).collect::<Vec<_>>());
+        let fields = indexes_field(&self.indexes);
+        let head = file_head(
+            Version::REDIS_8_8,
+            fields.as_slice(),
+            &self.libraries.values().map(Vec::as_slice).collect::<Vec<_>>(),
+        );
         write_images(&head, vec![self.keyspace.image(SlotSet::ALL, NOTHING_DUE)], file).map(|(file, _)| file)
     }
 }

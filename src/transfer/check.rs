@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dump::Dump;
 use super::error::{TransferError, keys};
+use super::indexes::FoundIndexes;
 use super::target::{Batch, Outcome, Target};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
-use crate::files::SETTINGS_FIELD;
+use crate::files::{INDEXES_FIELD, SETTINGS_FIELD, add_carried_indexes};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Frame;
 use crate::rdb::file::{Record, StoredKey, shown_key};
@@ -34,6 +35,7 @@ pub struct Findings {
     pub is_cut_off: bool,
     /// Each source once: all primaries of a Redis Cluster have the same libraries.
     pub libraries: BTreeSet<Vec<u8>>,
+    pub indexes: FoundIndexes,
     pub modules_with_state: BTreeSet<String>,
     /// The field with users and settings, from the first source that has one.
     pub settings: Option<Vec<u8>>,
@@ -41,8 +43,15 @@ pub struct Findings {
     unsupported: BTreeMap<String, (u64, String)>,
 }
 
-pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<Findings, TransferError> {
-    let (mut findings, mut probes) = (Findings { now: target.time()?, ..Findings::default() }, Batch::default());
+/// `indexes` are those of the running sources.
+pub fn check(
+    dumps: &[Dump],
+    indexes: FoundIndexes,
+    existing: Existing,
+    target: &mut Target,
+) -> Result<Findings, TransferError> {
+    let (mut findings, mut probes) =
+        (Findings { now: target.time()?, indexes, ..Findings::default() }, Batch::default());
     let needs_probes = existing == Existing::Refuse && !target.was_empty;
     for dump in dumps {
         findings.is_cut_off |= dump.is_cut_off;
@@ -71,6 +80,10 @@ pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<
                 }
                 Record::Field { name, value } if name == SETTINGS_FIELD => {
                     findings.settings.get_or_insert(value);
+                }
+                Record::Field { name, value } if name == INDEXES_FIELD && dump.only_database.unwrap_or(0) == 0 => {
+                    let added = add_carried_indexes(&value, &mut findings.indexes.definitions);
+                    added.ok_or_else(|| TransferError::Indexes(dump.name.clone()))?;
                 }
                 Record::ModuleState(_) | Record::Field { .. } => (),
             }

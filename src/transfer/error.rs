@@ -77,6 +77,8 @@ pub enum TransferError {
     UnsupportedAtStart { name: String, kinds: String },
     #[error("the function libraries exceed the number or the size that a cluster can hold")]
     TooManyLibraries,
+    #[error("the search indexes in {0} are damaged, or exceed the number or the size that a cluster can hold")]
+    Indexes(String),
     #[error("the key {} exists already in database {database}; add --replace or --keep-existing", shown_key(.key))]
     KeyExists { database: u64, key: Vec<u8> },
     #[error("the cluster has other functions of the same name ({0}); add --replace or --keep-existing")]

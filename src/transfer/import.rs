@@ -7,6 +7,7 @@ use clap::Args;
 use super::check::{Existing, Findings, check};
 use super::dump::Dump;
 use super::error::{TransferError, keys};
+use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
 use super::settings::restore_settings;
 use super::source::{SourceFlags, fetch_dumps};
@@ -15,6 +16,9 @@ use super::url::SourceUrl;
 use crate::client::{Access, AccessFlags};
 use crate::config::HostPort;
 use crate::files::CarriedSettings;
+
+/// The name under which Redis saves its search indexes.
+const SEARCH_MODULE: &str = "ft_index0";
 
 #[derive(Debug, Args)]
 pub struct ImportFlags {
@@ -27,7 +31,7 @@ pub struct ImportFlags {
     /// Client address of any node of the cluster to write to.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
-    /// Overwrite the keys and function libraries that exist already.
+    /// Overwrite the keys, function libraries and search indexes that exist already.
     #[arg(long, conflicts_with = "keep_existing")]
     replace: bool,
     /// Leave the keys and function libraries that exist already, and import the others.
@@ -59,6 +63,7 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     if flags.dry_run {
         let tally = Tally { written: findings.key_count, kept: 0 };
         let mut text = report("Nothing was written. Ready to import", &tally, findings.libraries.len(), &findings);
+        text += &findings.indexes.announce();
         text.extend(settings.map(|settings| report_settings("Ready to restore", &settings)));
         return Ok(text);
     }
@@ -74,6 +79,9 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     if tally.kept > 0 && flags.existing() == Existing::Refuse {
         text += "The kept keys came twice, or were written during the import. Each has its first value.\n";
     }
+    text += &findings.indexes.create(flags.existing(), &mut target).map_err(|error| {
+        format!("{error}\n{text}Some search indexes may be missing. Run the import again with --keep-existing.")
+    })?;
     if let Some(settings) = settings {
         restore_settings(&settings, access, &mut target).map_err(|error| {
             let advice = "Remove the cause, then run the import again with --keep-existing.";
@@ -98,14 +106,16 @@ impl ImportFlags {
 fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, Findings), TransferError> {
     let mut target = Target::connect(&flags.node, access)?;
     let (mut dumps, temp_dir) = (Vec::new(), flags.temp_dir.clone().unwrap_or_else(std::env::temp_dir));
+    let mut indexes = FoundIndexes::default();
     for source in &flags.sources {
         if source.contains("://") {
-            dumps.extend(fetch_dumps(&SourceUrl::parse(source).ok_or(TransferError::Url)?, &flags.source, &temp_dir)?);
+            let url = SourceUrl::parse(source).ok_or(TransferError::Url)?;
+            dumps.extend(fetch_dumps(&url, &flags.source, &temp_dir, &mut indexes)?);
         } else {
             dumps.push(Dump::open(Path::new(source), &temp_dir)?);
         }
     }
-    let findings = check(&dumps, flags.existing(), &mut target)?;
+    let findings = check(&dumps, indexes, flags.existing(), &mut target)?;
     match findings.unsupported().filter(|_| !flags.skip_unsupported) {
         Some(kinds) => Err(TransferError::Unsupported(kinds)),
         None => Ok((target, dumps, findings)),
@@ -145,7 +155,11 @@ pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, finding
         text += "Left out the backup's ACL users and settings; `kvorum import --with-settings` restores them.\n";
     }
     for module in &findings.modules_with_state {
-        text += &format!("Left out the state of the module {module}.\n");
+        if module != SEARCH_MODULE {
+            text += &format!("Left out the state of the module {module}.\n");
+        } else if !findings.indexes.is_listed {
+            text += "Left out any search indexes in Redis's file; an import from the running server copies them.\n";
+        }
     }
     text
 }

@@ -8,6 +8,7 @@ use super::check::{Existing, check};
 use super::dump::Dump;
 use super::error::TransferError;
 use super::import::report;
+use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
 use super::target::Target;
 use crate::client::{ClientError, Connection};
@@ -27,11 +28,12 @@ pub fn import_in_process(
     if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
         return Err(TransferError::CutOff(dump.name));
     }
-    let findings = check(std::slice::from_ref(&dump), Existing::Replace, &mut target)?;
+    let findings = check(std::slice::from_ref(&dump), FoundIndexes::default(), Existing::Replace, &mut target)?;
     if let Some(kinds) = findings.unsupported() {
         return Err(TransferError::UnsupportedAtStart { name: dump.name, kinds });
     }
     let (library_count, mut tally) = (load_libraries(&findings, Existing::Replace, &mut target)?, Tally::default());
     load_keys(&dump, &findings, Existing::Replace, &mut target, &mut tally)?;
-    Ok(report("loaded", &tally, library_count, &findings).trim_end().replace('\n', " "))
+    let indexes = findings.indexes.create(Existing::Replace, &mut target)?;
+    Ok((report("loaded", &tally, library_count, &findings) + &indexes).trim_end().replace('\n', " "))
 }

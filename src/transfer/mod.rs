@@ -8,6 +8,7 @@
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
 //! | `settings` | restoring the users and settings that a backup carries |
+//! | `indexes`, `index_info` | creating the search indexes of a source; reading their definitions from FT.INFO |
 //! | `large`, `rebuild` | loading a large value in pieces |
 //! | `dump` | an RDB file on disk, read with a progress bar |
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
@@ -33,6 +34,8 @@ mod follow;
 mod images;
 mod import;
 mod in_process;
+mod index_info;
+mod indexes;
 mod large;
 mod load;
 mod migrate;

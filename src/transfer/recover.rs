@@ -11,7 +11,7 @@ use super::images::write_images;
 use super::until::Until;
 use crate::client::progress;
 use crate::clock::Timestamp;
-use crate::files::settings_field;
+use crate::files::{indexes_field, settings_field};
 use crate::keyspace::ValueType;
 use crate::platform;
 use crate::raft::{GroupCopy, Salvage, salvage_directories};
@@ -58,7 +58,11 @@ pub fn recover(
     text.extend(warnings.iter().map(|warning| format!("Warning: {warning}.\n")));
 
     let settings = with_settings.then(|| settings_field(&topology));
-    let fields: Vec<_> = own_fields(summary.key_count, Timestamp::wall_now()).into_iter().chain(settings).collect();
+    let fields: Vec<_> = own_fields(summary.key_count, Timestamp::wall_now())
+        .into_iter()
+        .chain(settings)
+        .chain(indexes_field(topology.indexes()))
+        .collect();
     let (head, name) = (file_head(summary.version, &fields, &libraries), destination.name());
     let images = copies.into_iter().map(|copy| copy.image).collect();
     let (destination, bytes) = write_images(&head, images, destination).map_err(TransferError::of_file(&name))?;

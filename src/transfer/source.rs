@@ -10,6 +10,7 @@ use clap::Args;
 use super::download::{SILENCE_MAX, receive_file, request_file};
 use super::dump::Dump;
 use super::error::TransferError;
+use super::indexes::FoundIndexes;
 use super::scan::scan_to_file;
 use super::survey::{SourceKind, is_moving_slots, source_kind};
 use super::url::SourceUrl;
@@ -65,10 +66,16 @@ struct Source<'a> {
     temp_dir: &'a Path,
 }
 
-pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Result<Vec<Dump>, TransferError> {
+/// Also adds the source's search indexes to `indexes`, unless they are in its dumps.
+pub fn fetch_dumps(
+    url: &SourceUrl,
+    flags: &SourceFlags,
+    temp_dir: &Path,
+    indexes: &mut FoundIndexes,
+) -> Result<Vec<Dump>, TransferError> {
     let source = Source { url, access: flags.login.access(url)?, prefers_scan: flags.scan, temp_dir };
     let kind = source_kind(&mut source.connect(&url.address)?)?;
-    match kind {
+    let dumps = match kind {
         SourceKind::Kvorum => {
             // Any node of a Kvorum cluster sends the keys of all nodes.
             let mut connection = source.connect(&url.address)?;
@@ -80,7 +87,11 @@ pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Res
         SourceKind::Standalone => Ok(vec![source.copy(&url.address)?]),
         SourceKind::Detached => Err(TransferError::DetachedReplica(url.address.clone())),
         SourceKind::Sentinel(sentinel) => Err(sentinel.into()),
+    }?;
+    if !dumps.iter().any(Dump::is_backup) && url.named_database.unwrap_or(0) == 0 {
+        indexes.read_from(&mut source.connect(&url.address)?)?;
     }
+    Ok(dumps)
 }
 
 impl SourceLogin {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::error::TransferError;
 use crate::client::{Access, ClientError, Connection, encoded};
 use crate::clock::Timestamp;
-use crate::command::{FunctionError, parse_integer};
+use crate::command::{FunctionError, IndexError, parse_integer};
 use crate::config::HostPort;
 use crate::protocol::Frame;
 use crate::replication::{ConfigureError, FollowError, UserFailure};
@@ -229,6 +229,8 @@ fn is_passing(message: &str) -> bool {
     let of_meta_group = [
         FunctionError::NoQuorum(String::new()).to_string(),
         FunctionError::Unknown(String::new()).to_string(),
+        IndexError::NoQuorum(String::new()).to_string(),
+        IndexError::Unknown(String::new()).to_string(),
         UserFailure::NoQuorum(String::new()).to_string(),
         UserFailure::Unknown(String::new()).to_string(),
         ConfigureError::NoQuorum(String::new()).to_string(),

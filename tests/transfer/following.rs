@@ -154,10 +154,25 @@ fn a_restart_resumes_behind_the_last_whole_transaction_and_in_its_database() {
 }
 
 #[test]
+fn the_search_indexes_of_the_source_are_created_altered_and_dropped() {
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].connect();
+    let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
+    link.commit("HSET a n 1 t x;FT._CREATEIFNX i SCHEMA n NUMERIC;FT._CREATEIFNX odd FILTER @n>1 SCHEMA n NUMERIC");
+    link.commit("FT._ALTERIFNX i SCHEMA ADD t TAG;FT._ALIASADDIFNX other i;FT._CREATEIFNX j SCHEMA t TAG");
+    assert_eq!(say(client, "FT._LIST;FT.SEARCH other @t:{x} NOCONTENT"), "i j;1 a");
+    assert!(say(client, "FT.DROPINDEX i DD").starts_with("READONLY"));
+    link.commit("FT._DROPINDEXIFX i _FORCEKEEPDOCS");
+    assert_eq!(say(client, "FT._LIST;DBSIZE"), "j;1");
+    link.commit("FLUSHALL");
+    assert_eq!(say(client, "FT._LIST"), "");
+}
+
+#[test]
 fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_it_anew() {
     let mut cluster = Cluster::start(1, &[]);
     for (bytes, reason) in [
-        (commands("MULTI;SET k half;FT.CREATE index;EXEC"), "cannot replay the command \"FT.CREATE\""),
+        (commands("MULTI;SET k half;TS.CREATE series;EXEC"), "cannot replay the command \"TS.CREATE\""),
         (commands("SELECT 16;SET k v"), "database 16"),
         (b"*1\r\n$999999999999\r\n".to_vec(), "damaged"),
         (commands("LPUSH k v"), "LPUSH \"k\" failed: WRONGTYPE"),

@@ -18,6 +18,7 @@ mod json_and_bloom;
 mod migration_obstacles;
 mod migrations;
 mod sample;
+mod search;
 mod settings;
 mod sources;
 pub mod tools;

@@ -17,6 +17,7 @@ use futures_util::future::{join_all, try_join_all};
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
 use crate::command::BackupError;
+use crate::files::indexes_field;
 use crate::rdb::file::{Checksum, Version, file_head, own_fields};
 use crate::server::backup::leader::{Answer, Step};
 use crate::server::backup::part::Part;
@@ -36,7 +37,8 @@ pub struct Backup<'a> {
 }
 
 impl<'a> Backup<'a> {
-    /// Fixes the contents: the function libraries, the keys of `slots`, and the field of `settings`, if given.
+    /// Fixes the contents: the function libraries, the definitions of indexes, the keys of `slots`, and the field of
+    /// `settings`, if given.
     pub async fn begin(
         slots: SlotSet,
         settings: Option<(&'static [u8], String)>,
@@ -51,7 +53,8 @@ impl<'a> Backup<'a> {
         let surveys = surveys.await?;
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
-        let fields: Vec<_> = fields.into_iter().chain(settings).collect();
+        let indexes = indexes_field(shared.replication.settings.catalog().await.stored());
+        let fields: Vec<_> = fields.into_iter().chain(settings).chain(indexes).collect();
         let libraries = shared.replication.settings.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());

@@ -17,8 +17,8 @@ use crate::command::{ChannelKind, OpCode, parse_integer};
 use crate::protocol::OwnedArgs;
 use crate::raft::{FollowFence, FollowOp, ResumePoint};
 use crate::rdb::file::Record;
-use crate::server::{publish, reset_libraries};
-use crate::transfer::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
+use crate::server::{publish, replay_index_edit, reset_libraries};
+use crate::transfer::replay::{CommandReader, IndexStep, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Finding out whether writes fit can take as long as applying them.
@@ -131,6 +131,7 @@ impl<'a> Applier<'a> {
         if !writes.library_steps.is_empty() {
             self.change_libraries(std::mem::take(&mut writes.library_steps))?;
         }
+        writes.index_steps.iter().try_for_each(|step| self.change_indexes(step))?;
         self.submit(writes.take(), point);
         Ok(())
     }
@@ -186,6 +187,24 @@ impl<'a> Applier<'a> {
             }
             self.link.pause(RETRY_PAUSE)?;
         }
+    }
+
+    /// Like the libraries, the definitions of indexes change ahead of the offset.
+    fn change_indexes(&self, step: &IndexStep) -> Result<(), LinkError> {
+        let Link { shared, group, .. } = self.link;
+        while let Some(edit) = step.edit(shared.replication.replicas.newest_topology().indexes()) {
+            let shared = shared.clone();
+            let changing = group.runtime.spawn(async move { replay_index_edit(edit, &shared).await });
+            match group.runtime.block_on(changing).unwrap_or(Ok(false)) {
+                Ok(true) => break,
+                Ok(false) => self.link.pause(RETRY_PAUSE)?,
+                Err(error) => {
+                    tracing::warn!(error, "a change of a search index is not copied");
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// § The meta group holds the libraries, so they change ahead of the offset. A new leader then repeats the steps.

@@ -15,7 +15,9 @@ use super::sides::{Info, Sides};
 use crate::client::{Access, AccessFlags, Connection, progress, say};
 use crate::config::HostPort;
 use crate::replication::FollowError;
+use crate::transfer::check::Existing;
 use crate::transfer::error::TransferError;
+use crate::transfer::indexes::FoundIndexes;
 use crate::transfer::source::SourceLogin;
 use crate::transfer::target::Target;
 use crate::transfer::url::SourceUrl;
@@ -81,6 +83,10 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
     attempt.has_started_following = is_new;
     sides.catch_up(&progress::bar(Some(info.key_count())))?;
     say("The cluster has copied the source, and follows its writes.");
+    // Redis's snapshot has its indexes in a form that Kvorum does not read. Later changes come with the writes.
+    let mut indexes = FoundIndexes::default();
+    indexes.read_from(&mut sides.source)?;
+    indexes.create(Existing::Keep, &mut sides.cluster)?.lines().for_each(say);
     if !flags.skip_comparison {
         say(&compare(sides)?.to_string());
     }

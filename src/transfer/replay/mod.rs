@@ -1,12 +1,13 @@
 //! Replays the commands that Redis writes for its replicas and into its append-only file, which have the same form.
 //!
-//! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, and `libraries` follows
-//! FUNCTION. `json` translates the writes of other JSON modules. § The ops are right only for a keyspace whose expiry
-//! is suspended, and a command is never skipped for being unknown.
+//! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, `libraries` follows
+//! FUNCTION, and `indexes` follows FT.CREATE and its relatives. `json` translates the writes of other JSON modules.
+//! § The ops are right only for a keyspace whose expiry is suspended, and a command is never skipped for being unknown.
 
 mod error;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
+mod indexes;
 mod json;
 mod libraries;
 mod reader;
@@ -15,6 +16,7 @@ mod writes;
 pub use error::ReplayError;
 #[cfg(fuzzing)]
 pub use fuzzing::check_any_stream;
+pub(crate) use indexes::IndexStep;
 pub(crate) use json::JsonDialect;
 pub use libraries::{LibraryStep, Sources};
 pub use reader::CommandReader;

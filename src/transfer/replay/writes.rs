@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use super::error::ReplayError;
+use super::indexes::IndexStep;
 use super::json::JsonDialect;
 use super::libraries::LibraryStep;
 use crate::clock::Timestamp;
@@ -24,6 +25,7 @@ pub struct Writes {
     pub ops: BytesMut,
     pub has_transaction: bool,
     pub library_steps: Vec<LibraryStep>,
+    pub(crate) index_steps: Vec<IndexStep>,
     /// PUBLISH and SPUBLISH.
     pub messages: Vec<(ChannelKind, OwnedArgs)>,
     /// As the last SELECT has left it.
@@ -41,7 +43,10 @@ impl Writes {
     }
 
     pub fn is_full(&self) -> bool {
-        self.command_count >= BATCH_COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX || !self.library_steps.is_empty()
+        self.command_count >= BATCH_COMMANDS_MAX
+            || self.bytes >= BATCH_BYTES_MAX
+            || !self.library_steps.is_empty()
+            || !self.index_steps.is_empty()
     }
 
     /// Returns the batch, and begins the next one.
@@ -56,11 +61,12 @@ impl Writes {
         now: Timestamp,
     ) -> Result<(), ReplayError> {
         let (bytes, steps, messages) = (self.ops.len(), self.library_steps.len(), self.messages.len());
-        let database = self.database;
+        let (database, index_steps) = (self.database, self.index_steps.len());
         self.has_transaction |= commands.len() > 1;
         commands.try_for_each(|args| self.add_translated(&args, now)).inspect_err(|_| {
             self.ops.truncate(bytes);
             self.library_steps.truncate(steps);
+            self.index_steps.truncate(index_steps);
             self.messages.truncate(messages);
             self.database = database;
         })
@@ -97,6 +103,15 @@ impl Writes {
     }
 
     fn add_translated(&mut self, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
+        if let Some(step) = IndexStep::of(args) {
+            self.index_steps.push(step);
+            return Ok(());
+        }
+        // The flush that precedes a snapshot does not come this way, so the indexes outlast a new copy of the keys.
+        if args[0].eq_ignore_ascii_case(b"flushall") || (self.database == 0 && args[0].eq_ignore_ascii_case(b"flushdb"))
+        {
+            self.index_steps.push(IndexStep::DropAll);
+        }
         if let Some(commands) = self.dialect.translate(args) {
             self.has_transaction |= commands.len() > 1;
             return commands.iter().try_for_each(|command| self.add(&command.args(), now));

@@ -1,0 +1,146 @@
+//! Rebuilds the arguments of FT.CREATE from Redis's reply to FT.INFO, in RESP2.
+//!
+//! § A word that is not understood leaves the whole index out, since an index that lacks an option could give other
+//! results. Options that Kvorum does not have, such as FILTER, are passed on for the cluster to refuse.
+
+use bytes::Bytes;
+
+use crate::protocol::Frame;
+
+/// Each name in an index's definition, its option, and the value that Redis shows if the option was not given.
+const SETTINGS: [(&str, &str, &str); 8] = [
+    ("key_type", "ON", ""),
+    ("default_score", "SCORE", ""),
+    ("default_language", "LANGUAGE", ""),
+    ("filter", "FILTER", ""),
+    ("language_field", "LANGUAGE_FIELD", "__language"),
+    ("score_field", "SCORE_FIELD", "__score"),
+    ("payload_field", "PAYLOAD_FIELD", "__payload"),
+    ("indexes_all", "INDEXALL", "false"),
+];
+/// Each name in a vector field's description, and its option.
+const VECTOR_SETTINGS: [(&str, &str); 7] = [
+    ("data_type", "TYPE"),
+    ("dim", "DIM"),
+    ("distance_metric", "DISTANCE_METRIC"),
+    ("M", "M"),
+    ("ef_construction", "EF_CONSTRUCTION"),
+    ("ef_runtime", "EF_RUNTIME"),
+    ("epsilon", "EPSILON"),
+];
+const FLAGS: [&str; 8] =
+    ["CASESENSITIVE", "SORTABLE", "UNF", "NOSTEM", "NOINDEX", "WITHSUFFIXTRIE", "INDEXEMPTY", "INDEXMISSING"];
+
+/// The error is the reason for the report.
+pub(super) fn words_of_info(name: &[u8], info: &Frame) -> Result<Vec<Bytes>, String> {
+    rebuild(name, info).ok_or_else(|| "its FT.INFO has a form or an option that Kvorum does not know".to_owned())
+}
+
+fn rebuild(name: &[u8], info: &Frame) -> Option<Vec<Bytes>> {
+    let pairs = items(info)?.as_chunks::<2>().0;
+    let part = |wanted: &str| pairs.iter().find(|[name, _]| word(name).is_some_and(|name| name == wanted));
+    let mut words = vec![Bytes::copy_from_slice(name)];
+    for [name, value] in items(&part("index_definition")?[1])?.as_chunks::<2>().0 {
+        let name = word(name)?;
+        if name == "prefixes" {
+            words.extend(with_count("PREFIX".into(), all_words(value)?));
+            continue;
+        }
+        let ((_, option, default), value) = (SETTINGS.into_iter().find(|(known, ..)| name == known)?, word(value)?);
+        if value != default {
+            words.extend([option.into(), value]);
+        }
+    }
+    if let Some([_, options]) = part("index_options") {
+        words.extend(all_words(options)?);
+    }
+    if let Some([_, stop_words]) = part("stopwords_list") {
+        words.extend(with_count("STOPWORDS".into(), all_words(stop_words)?));
+    }
+    words.push("SCHEMA".into());
+    for attribute in items(&part("attributes")?[1])? {
+        words.extend(field(&all_words(attribute)?)?);
+    }
+    Some(words)
+}
+
+fn field(attribute: &[Bytes]) -> Option<Vec<Bytes>> {
+    let ([first, identifier, second, name, third, kind], rest) = attribute.split_first_chunk()?;
+    (first == "identifier" && second == "attribute" && third == "type").then_some(())?;
+    let (mut rest, mut algorithm, mut vector, mut options) = (rest.iter().cloned(), None, Vec::new(), Vec::new());
+    while let Some(word) = rest.next() {
+        if FLAGS.iter().any(|flag| word == flag) {
+            options.push(word);
+        } else if word == "WEIGHT" || word == "SEPARATOR" {
+            // A tag of a JSON document has no separator by default, which shows as an empty one.
+            let value = rest.next()?;
+            options.extend((!value.is_empty()).then_some([word, value]).into_iter().flatten());
+        } else if word == "algorithm" {
+            algorithm = rest.next();
+        } else {
+            let (_, option) = VECTOR_SETTINGS.into_iter().find(|(known, _)| word == known)?;
+            vector.extend([option.into(), rest.next()?]);
+        }
+    }
+    let vector = if kind == "VECTOR" { with_count(algorithm?, vector) } else { Vec::new() };
+    Some([vec![identifier.clone(), "AS".into(), name.clone(), kind.clone()], vector, options].concat())
+}
+
+fn with_count(option: Bytes, values: Vec<Bytes>) -> Vec<Bytes> {
+    [vec![option, values.len().to_string().into()], values].concat()
+}
+
+fn items(frame: &Frame) -> Option<&[Frame]> {
+    if let Frame::Array(items) = frame { Some(items) } else { None }
+}
+
+fn all_words(frame: &Frame) -> Option<Vec<Bytes>> {
+    items(frame)?.iter().map(word).collect()
+}
+
+fn word(frame: &Frame) -> Option<Bytes> {
+    match frame {
+        Frame::Simple(word) | Frame::Bulk(word) => Some(Bytes::copy_from_slice(word)),
+        Frame::Integer(number) => Some(number.to_string().into()),
+        Frame::Error(_) | Frame::Null | Frame::Array(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(words: &str) -> Vec<Frame> {
+        words.split(' ').map(|word| word.parse().map_or(Frame::Simple(word.into()), Frame::Integer)).collect()
+    }
+
+    fn rebuilt(definition: &str, attribute: &str) -> Option<String> {
+        let definition = [list(definition), list("prefixes"), vec![Frame::Array(list("a: b:"))]].concat();
+        let parts = [
+            ("index_options", list("NOFREQS")),
+            ("index_definition", definition),
+            ("attributes", vec![Frame::Array(list(&format!("identifier $.x attribute x type {attribute}")))]),
+            ("stopwords_list", Vec::new()),
+        ];
+        let info = parts.into_iter().flat_map(|(name, items)| [Frame::Simple(name.into()), Frame::Array(items)]);
+        Some(String::from_utf8(rebuild(b"i", &Frame::Array(info.collect()))?.join(&b' ')).unwrap())
+    }
+
+    #[test]
+    fn a_definition_is_rebuilt_whole_or_not_at_all() {
+        let plain = "key_type JSON score_field __score indexes_all false";
+        for (attribute, expected) in [
+            ("TEXT WEIGHT 2 SORTABLE UNF", Some("TEXT WEIGHT 2 SORTABLE UNF")),
+            ("TAG SEPARATOR  CASESENSITIVE", Some("TAG CASESENSITIVE")),
+            ("VECTOR algorithm HNSW dim 3 M 16 INDEXMISSING", Some("VECTOR HNSW 4 DIM 3 M 16 INDEXMISSING")),
+            ("VECTOR", None),
+            ("TEXT WEIGHT", None),
+            ("GEOSHAPE coord_system FLAT", None),
+        ] {
+            let start = "i ON JSON PREFIX 2 a: b: NOFREQS STOPWORDS 0 SCHEMA $.x AS x";
+            assert_eq!(rebuilt(plain, attribute), expected.map(|field| format!("{start} {field}")));
+        }
+        assert!(rebuilt("filter @x>1", "NUMERIC").unwrap().starts_with("i FILTER @x>1 "));
+        assert_eq!(rebuilt("novelty 1", "NUMERIC"), None);
+    }
+}

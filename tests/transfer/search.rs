@@ -1,0 +1,43 @@
+//! The definitions of search indexes in backups and imports.
+
+use std::fs;
+
+use super::following::commands;
+use super::tools::{fail, rdb, rdb_string, succeed};
+use crate::cluster::acl::check;
+use crate::cluster::harness::Cluster;
+
+#[test]
+fn definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
+    let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    let setup = "HSET a t x ; FT.CREATE i SCHEMA t TAG ; FT.ALIASADD other i";
+    check(&mut source.nodes[0].connect(), &[(setup, "1 ; OK ; OK")]);
+    succeed(&source, &["backup", "backup.rdb"]);
+    let (file, client) = (source.directory().join("backup.rdb"), &mut target.nodes[0].connect());
+    let import = |flags: &[&str]| succeed(&target, &[&["import", file.to_str().unwrap()], flags].concat());
+
+    assert!(import(&["--dry-run"]).ends_with("Ready to create 1 search index.\n"));
+    check(client, &[("FT.CREATE i SCHEMA n NUMERIC", "OK")]);
+    assert!(import(&[]).contains("Kept the search index \"i\", which existed already.\n"));
+    assert_eq!(import(&["--replace"]), "Imported 1 key.\nCreated 1 search index.\n");
+    check(client, &[("FT.SEARCH other @t:{x} NOCONTENT", "1 a")]);
+
+    let log = commands("FT._CREATEIFNX j PREFIX 1 b SCHEMA n NUMERIC;HSET b n 1");
+    fs::write(target.directory().join("appendonly.aof"), log).unwrap();
+    assert!(succeed(&target, &["import", "appendonly.aof"]).contains("Created 1 search index."));
+    check(client, &[("FT.SEARCH j * NOCONTENT", "1 b")]);
+}
+
+#[test]
+fn an_index_that_cannot_be_created_is_named_and_a_damaged_list_is_refused() {
+    let cluster = Cluster::start(1, &[]);
+    let write = |text: &str| {
+        let records = [vec![0xFA], rdb_string("kvorum-indexes"), rdb_string(text)];
+        fs::write(cluster.directory().join("b.rdb"), rdb(&records.concat())).unwrap();
+    };
+    write("index i FILTER x SCHEMA n NUMERIC\n");
+    let report = succeed(&cluster, &["import", "b.rdb"]);
+    assert!(report.contains("Left out the search index \"i\": FILTER is not supported."), "{report}");
+    write("alias a missing\n");
+    fail(&cluster, &["import", "b.rdb"], "the search indexes in");
+}
