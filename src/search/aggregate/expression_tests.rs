@@ -98,6 +98,7 @@ fn functions_of_numbers_strings_and_places() {
         ("contains('ab', '')", "3"),
         ("substr('abcdef', 1, 2)", "bc"),
         ("substr('abcdef', -3, -1)", "de"),
+        ("substr('abcdef', -7, 2)", ""),
         ("substr('abcdef', 1e30, -1e30)", ""),
         ("format('%s%% of %s, %s', 1/8, 'x', NULL)", "0.125% of x, (null)"),
         ("format('%s')", "Invalid argument 2 of function 'format': expected a string or a number"),

@@ -154,8 +154,9 @@ fn substr(arguments: &Arguments<'_>, meter: &mut Meter<'_>) -> Result<Value, Sea
         let distance = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         if count < 0 { length.saturating_sub(distance) } else { distance.min(length) }
     };
-    let text = arguments.text(0)?;
-    let rest = &text[within(arguments.integer(1)?, text.len())..];
+    let (text, offset) = (arguments.text(0)?, arguments.integer(1)?);
+    // In Redis, an offset before the start selects nothing.
+    let rest = if offset.unsigned_abs() > text.len() as u64 { &[] } else { &text[within(offset, text.len())..] };
     copied(&rest[..within(arguments.integer(2)?, rest.len())], meter)
 }
 
