@@ -41,10 +41,11 @@ class LangChain(unittest.TestCase):
         self.assertIsNone(cache.lookup("What is the capital of France?", "small"))
 
     def test_a_chat_history_is_ordered_and_searchable(self):
-        history = RedisChatMessageHistory("session-1", url(0))
+        # This class reads the FT.INFO of an existing index only in its RESP2 form.
+        history = RedisChatMessageHistory("session-1", url(0), protocol=2)
         history.add_user_message("Where are my parcels?")
         history.add_ai_message("They arrive tomorrow.")
-        RedisChatMessageHistory("session-2", url(0)).add_user_message("Another parcel")
+        RedisChatMessageHistory("session-2", url(0), protocol=2).add_user_message("Another parcel")
         self.assertEqual([message.type for message in history.messages], ["human", "ai"])
         self.assertEqual([found["content"] for found in history.search_messages("parcel")], ["Where are my parcels?"])
         history.clear()

@@ -1,11 +1,11 @@
 """Redis OM's models of hashes and JSON documents, and their queries."""
 
+import os
 import struct
 import unittest
 
-from checking import main, url
+from checking import main
 from embedding import DIMENSIONS, embed
-from redis import Redis
 from redis_om import (
     Coordinates,
     EmbeddedJsonModel,
@@ -18,7 +18,6 @@ from redis_om import (
     VectorFieldOptions,
 )
 
-redis = Redis.from_url(url(0), decode_responses=True)
 VECTOR = VectorFieldOptions.flat(VectorFieldOptions.TYPE.FLOAT32, DIMENSIONS, VectorFieldOptions.DISTANCE_METRIC.COSINE)
 
 
@@ -27,11 +26,8 @@ class Customer(HashModel, index=True):  # type: ignore[call-arg]
     age: int = Field(index=True, sortable=True)
     bio: str = Field(index=True, full_text_search=True)
 
-    class Meta:
-        database = redis
 
-
-class Address(EmbeddedJsonModel):
+class Address(EmbeddedJsonModel, index=True):  # type: ignore[call-arg]
     city: str = Field(index=True)
 
 
@@ -43,14 +39,12 @@ class Shop(JsonModel, index=True):  # type: ignore[call-arg]
     vector: list[float] = Field(vector_options=VECTOR)
     distance: float | None = Field(None, index=False)
 
-    class Meta:
-        database = redis
-
 
 def setUpModule():
+    assert "REDIS_OM_URL" in os.environ, "Redis OM would use the default port"
     # The second run finds the indexes of the first.
     for _ in range(2):
-        Migrator(conn=redis).run()
+        Migrator().run()
 
 
 class RedisOm(unittest.TestCase):

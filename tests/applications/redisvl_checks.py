@@ -27,7 +27,8 @@ def column(rows, name):
 
 
 class Resp3(unittest.TestCase):
-    protocol = 3
+    # redis-py speaks RESP3 by default. Asking for it would also turn off the parsing of replies that redisvl needs.
+    protocol: int | None = None
 
     def setUp(self):
         self.redis = self.enterContext(Redis.from_url(url(0), protocol=self.protocol))

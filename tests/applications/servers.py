@@ -125,6 +125,22 @@ class SentinelNodes(Nodes):
         return {"SENTINEL_PORTS": " ".join(ports), "SENTINEL_PASSWORD": self.PASSWORD}
 
 
+class ProxiedNodes(Nodes):
+    """Three plain nodes, and a proxy on the port after theirs."""
+
+    def __init__(self, options):
+        super().__init__(options, 3, ["--cluster-enabled", "no"])
+        self.proxy_port = options.port + 3
+
+    def start_proxy(self):
+        members = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        command = [self.kvorum, "proxy", "--port", str(self.proxy_port), "--join", members]
+        with open(os.path.join(self.directory, f"node-{self.proxy_port}.log"), "a") as log:
+            self.nodes[self.proxy_port] = subprocess.Popen(command, stdout=log, stderr=log)
+        if not tools.until(lambda: self.is_ready(self.proxy_port)):
+            raise TimeoutError(f"the proxy did not become ready\n{self.log(self.proxy_port)}")
+
+
 class Redis:
     """One Redis that syncs every write. Its "failover" is a `kill -9` and a restart."""
 
