@@ -21,5 +21,7 @@ pub mod protocol;
 pub mod random;
 #[path = "../../src/rdb/mod.rs"]
 mod rdb;
+#[path = "../../src/search/mod.rs"]
+mod search;
 #[path = "../../src/slot.rs"]
 pub mod slot;
