@@ -67,7 +67,7 @@ pub(crate) use group::{
 };
 pub(crate) use group::{IndexFailure, IndexFigures};
 pub(crate) use headroom::{Claims, Figures};
-pub(crate) use indexing::{IndexId, KeyContent};
+pub(crate) use indexing::IndexId;
 pub(crate) use lease::{Acks, Walls};
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};

@@ -39,13 +39,13 @@ mod vector;
 
 #[cfg(fuzzing)]
 pub(crate) use aggregate::check_expression;
-pub(crate) use aggregate::{Aggregation, CursorOptions, Table};
+pub(crate) use aggregate::{Aggregation, Table};
 pub(crate) use content::{Content, FieldValue, JsonValue};
 pub(crate) use definition::{Definition, KeyType};
 pub(crate) use error::SearchError;
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzzing::check_query;
-pub(crate) use index::{Index, Upkeep};
+pub(crate) use index::Index;
 pub(crate) use part::{Budget, IndexStats, Part, Row};
 pub(crate) use prepared::Prepared;
 pub(crate) use request::{Request, RowOptions};

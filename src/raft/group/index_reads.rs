@@ -54,17 +54,6 @@ impl Group {
         self.indexing.definitions.lock().0
     }
 
-    /// [`Self::read_indexes_of`] for one index.
-    pub(crate) async fn read_index_of<T: Send + 'static>(
-        &self,
-        id: IndexId,
-        wanted: SlotSet,
-        wait_max: Duration,
-        work: impl FnOnce(&Index<KeyContent>, &SlotSet) -> T + Send + 'static,
-    ) -> Result<(SlotSet, T), IndexFailure> {
-        self.read_indexes_of(vec![id], wanted, wait_max, move |indexes, slots| work(indexes[0], slots)).await
-    }
-
     /// At the leader, runs `work` on another thread. It gets the indexes in the order of `ids`, all at one cut, and
     /// those `wanted` slots that the group served at that cut. These slots are also returned. Cancel-safe.
     ///

@@ -28,7 +28,7 @@ mod tests;
 mod time;
 mod value;
 
-pub(crate) use aggregation::{Aggregation, CursorOptions};
+pub(crate) use aggregation::Aggregation;
 pub(crate) use error::AggregateError;
 #[cfg(fuzzing)]
 pub(crate) use fuzzing::check_expression;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Aggregation, CursorOptions, Table};
+use super::aggregation::CursorOptions;
+use super::{Aggregation, Table};
 use crate::protocol::{Protocol, Reply};
 use crate::search::{Budget, Content, Definition, FieldValue, Index, Part, Prepared, Row, SearchError};
 use crate::slot::{Slot, SlotSet};
