@@ -109,6 +109,8 @@ fn word(frame: &Frame) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::{Reply, decode_frame};
+    use crate::search::{Definition, IndexStats};
 
     fn list(words: &str) -> Vec<Frame> {
         words.split(' ').map(|word| word.parse().map_or(Frame::Simple(word.into()), Frame::Integer)).collect()
@@ -124,6 +126,18 @@ mod tests {
         ];
         let info = parts.into_iter().flat_map(|(name, items)| [Frame::Simple(name.into()), Frame::Array(items)]);
         Some(String::from_utf8(rebuild(b"i", &Frame::Array(info.collect()))?.join(&b' ')).unwrap())
+    }
+
+    #[test]
+    fn a_definition_is_read_back_from_its_own_description() {
+        let given = "i ON JSON PREFIX 1 a: STOPWORDS 1 x SCORE 0.5 LANGUAGE german SCHEMA $.t AS t TAG CASESENSITIVE \
+                     $.w AS w TEXT WEIGHT 2 NOSTEM $.n AS n NUMERIC SORTABLE $.v AS v VECTOR HNSW 8 TYPE FLOAT16 DIM 3 \
+                     DISTANCE_METRIC IP M 8";
+        let definition = Definition::parse(&given.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
+        let mut reply = Reply::default();
+        definition.reply_info(&IndexStats::default(), 1.0, &mut reply);
+        let words = rebuild(b"i", &decode_frame(reply.buffer()).unwrap().unwrap().0).unwrap();
+        assert_eq!(Definition::parse(&words.iter().map(|word| &word[..]).collect::<Vec<_>>()), Ok(definition));
     }
 
     #[test]

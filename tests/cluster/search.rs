@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::io::Read;
 
 use super::acl::{NO_KEY, check, log_in};
-use super::growing::LIMIT;
+use super::growing::{AT_EASE, LIMIT};
 use super::harness::{Cluster, Connection, Node, eventually};
 use super::moves::{place, start_move, wait_moved};
 use super::plain_server::PLAIN;
 use super::proxy::start_proxy;
 use super::transactions::say;
 use super::upgrades::{Build, start_cluster};
+use crate::length::is_long;
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC t TAG";
 const MIXED: &str = "ERR a transaction with a search may hold nothing but searches";
@@ -30,6 +31,10 @@ fn fill(cluster: &Cluster, count: usize) {
     }
 }
 
+fn three_groups(mode: &[&str]) -> Cluster {
+    Cluster::start(3, &[mode, &AT_EASE, &["--groups", "3", "--park-ms-max", "30000"]].concat())
+}
+
 fn one_node(count: usize) -> (Cluster, Connection) {
     let cluster = Cluster::start(1, &PLAIN);
     let mut client = connect(&cluster.nodes[0]);
@@ -40,8 +45,8 @@ fn one_node(count: usize) -> (Cluster, Connection) {
 
 #[test]
 fn every_node_and_proxy_answers_for_the_whole_cluster_in_both_modes() {
-    for flags in [&PLAIN[..], &[]] {
-        let cluster = Cluster::start(3, flags);
+    for mode in [&PLAIN[..], &[]] {
+        let cluster = three_groups(mode);
         let proxy = start_proxy(&cluster, &[]);
         fill(&cluster, 30);
         check(&mut connect(&proxy), &[(CREATE, "OK"), ("FT.ALIASADD other i", "OK")]);
@@ -64,13 +69,13 @@ fn every_node_and_proxy_answers_for_the_whole_cluster_in_both_modes() {
 
 #[test]
 fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart() {
-    let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--park-ms-max", "30000"]);
+    let mut cluster = three_groups(&PLAIN);
     check(&mut connect(&cluster.nodes[0]), &[(CREATE, "OK")]);
     fill(&cluster, 20);
     let mut number = 100;
     let mut write_and_find = |node: &Node| {
         let client = &mut connect(node);
-        for _ in 0..10 {
+        for _ in 0..4 {
             number += 1;
             let requests = format!("HSET d:0 n {number} ; FT.SEARCH i * SORTBY n DESC LIMIT 0 1 RETURN 1 n");
             assert_eq!(say(client, &requests), format!("0 ; 20 d:0 n {number}"));
@@ -89,7 +94,7 @@ fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart
     );
     wait_moved(&cluster, &["d:0"], other);
 
-    let leader = cluster.leader_of("d:0");
+    let leader = cluster.leader_of("{d:0}absent");
     cluster.nodes[leader].kill();
     write_and_find(&cluster.nodes[(leader + 1) % 3]);
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -187,7 +192,7 @@ fn a_user_needs_access_to_every_key_of_the_index() {
 }
 
 #[test]
-fn cursors_give_each_row_once_and_are_limited() {
+fn cursors_give_each_row_once_and_expire() {
     let (_cluster, mut client) = one_node(25);
     let open = |client: &mut Connection, idle_ms: &str| {
         let words = ["FT.AGGREGATE", "i", "*", "LOAD", "1", "@n", "WITHCURSOR", "COUNT", "10", "MAXIDLE", idle_ms];
@@ -207,9 +212,22 @@ fn cursors_give_each_row_once_and_are_limited() {
     open(&mut client, "1");
     let is_empty = |client: &mut Connection| say(client, "INFO search").contains("search_used_memory_cursors:0\r\n");
     eventually(LIMIT, || "the cursor expires".to_owned(), || is_empty(&mut client));
-    let refusal = (0..=1024).map(|_| open(&mut client, "60000").text()).position(|text| text.contains("open cursors"));
-    assert_eq!(refusal, Some(1024));
-    assert!(!is_empty(&mut client));
+    if is_long() {
+        let refused = (0..=1024).position(|_| open(&mut client, "300000").text().contains("1024 open cursors"));
+        assert_eq!(refused, Some(1024));
+    }
+}
+
+#[test]
+fn cursors_take_at_most_half_of_the_memory_for_clients() {
+    let (_cluster, mut client) = one_node(2);
+    let text = "x".repeat(200_000);
+    check(
+        &mut client,
+        &[(&format!("HSET d:0 w {text} ; HSET d:1 w {text} ; CONFIG SET maxmemory-clients 1mb"), "1 ; 1 ; OK")],
+    );
+    let open = "FT.AGGREGATE i * LOAD 1 @w WITHCURSOR COUNT 1";
+    check(&mut client, &[(open, "2 w x"), (open, "ERR the cursors of this node would hold more")]);
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! The definitions of search indexes in backups and imports.
 
 use std::fs;
+use std::io::{BufReader, Write};
+use std::net::TcpListener;
 
 use super::following::commands;
-use super::tools::{fail, rdb, rdb_string, succeed};
+use super::tools::{fail, rdb, rdb_string, string_record, succeed};
 use crate::cluster::acl::check;
-use crate::cluster::harness::Cluster;
+use crate::cluster::harness::{Cluster, encode, read_reply};
 
 #[test]
 fn definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
@@ -40,4 +42,40 @@ fn an_index_that_cannot_be_created_is_named_and_a_damaged_list_is_refused() {
     assert!(report.contains("Left out the search index \"i\": FILTER is not supported."), "{report}");
     write("alias a missing\n");
     fail(&cluster, &["import", "b.rdb"], "the search indexes in");
+}
+
+/// A reply to FT.INFO for an index of hashes with one tag field. `settings` are further names and values.
+fn info_reply(settings: &[&str]) -> Vec<u8> {
+    let definition = encode(&[&["key_type", "HASH"], settings].concat());
+    let attribute = encode(&["identifier", "t", "attribute", "t", "type", "TAG", "SEPARATOR", "|"]);
+    [&b"*4\r\n+index_definition\r\n"[..], &definition, b"+attributes\r\n*1\r\n", &attribute].concat()
+}
+
+#[test]
+fn the_indexes_of_a_running_redis_are_rebuilt_from_their_descriptions() {
+    let (cluster, listener) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    // The import asks for the kind of server, its keys and its indexes, each on a connection of its own.
+    let source = std::thread::spawn(move || {
+        for socket in listener.incoming().take(3) {
+            let mut socket = BufReader::new(socket.unwrap());
+            while let Ok(request) = read_reply(&mut socket) {
+                let reply = match request.text().as_str() {
+                    "SYNC" => {
+                        let file = rdb(&string_record("k", "v"));
+                        [format!("${}\r\n", file.len()).into_bytes(), file].concat()
+                    }
+                    "FT._LIST" => encode(&["plain", "odd"]),
+                    "FT.INFO plain" => info_reply(&[]),
+                    "FT.INFO odd" => info_reply(&["novelty", "1"]),
+                    _ => b"-ERR unknown command\r\n".to_vec(),
+                };
+                socket.get_mut().write_all(&reply).unwrap();
+            }
+        }
+    });
+    let report = succeed(&cluster, &["import", &url]);
+    assert!(report.contains("Created 1 search index.\nLeft out the search index \"odd\": its FT.INFO"), "{report}");
+    source.join().unwrap();
+    check(&mut cluster.nodes[0].connect(), &[("HSET a t x|y ; FT.SEARCH plain @t:{y} NOCONTENT", "1 ; 1 a")]);
 }

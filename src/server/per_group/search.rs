@@ -26,7 +26,7 @@ const QUERY_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a search waits for an index that is being built. § This is no parking, so it does not end in CLUSTERDOWN.
 const BACKFILL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// FT.INFO waits only briefly, since clients use it to watch a backfill.
+/// FT.INFO waits only briefly for a backfill, since clients use it to watch one.
 const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The limit on one group's answers to all queries of a transaction.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -106,7 +106,7 @@ pub(super) async fn search_group(
     }
     catalog.hand_to(group);
     let report_id = if let [(Query { id, kind: QueryKind::Report, .. }, _)] = &queries[..] { Some(*id) } else { None };
-    let wait_max = if report_id.is_some() { REPORT_WAIT_MAX } else { BACKFILL_WAIT_MAX };
+    let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| REPORT_WAIT_MAX);
     let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
     let reading = group.read_indexes_of(ids, wanted, wait_max, move |indexes, slots| {
         let mut run = Run { group: group_id, slots, began: Boottime::now(), bytes: 0, keys: Vec::new() };
@@ -130,11 +130,14 @@ pub(super) async fn search_group(
     }
 }
 
+/// The index's figures, if some of its buckets have yet to be scanned.
+fn backfill_of(group: &Group, id: u64) -> Option<IndexFigures> {
+    group.index_figures().into_iter().find(|index| index.id.0 == id && index.stale_bucket_count > 0)
+}
+
 /// The figures of the last cut. § Without a backfill they would pass for current ones, so the origin asks again.
 fn report_backfill(group: &Group, id: u64, wanted: &SlotSet) -> Result<Covered<Searched>, Failure> {
-    let mut figures = group.index_figures().into_iter();
-    let figures = figures.find(|index| index.id.0 == id && index.stale_bucket_count > 0).ok_or(Failure::NotDone)?;
-    let IndexFigures { stats, stale_bucket_count, .. } = figures;
+    let IndexFigures { stats, stale_bucket_count, .. } = backfill_of(group, id).ok_or(Failure::NotDone)?;
     let report = IndexReport { group: group.id(), documents: stats.documents, stats, stale_bucket_count };
     Ok(Covered { slots: owned_among(wanted, group), value: Searched::Found(vec![Ok(encode(&report))]) })
 }
