@@ -96,6 +96,12 @@ pub enum Bug {
     ForgottenWithReplicas,
     /// A restarted node runs its replicas in memory again, empty and under their old ids.
     RestartKeepsReplicaIds,
+    /// A search runs on the last cut, whatever was marked since.
+    SearchAwaitsNoCut,
+    /// A search runs although some of its buckets are stale.
+    SearchAwaitsNoBackfill,
+    /// A bucket that arrives or leaves does not turn stale.
+    OwnershipLeavesNoMark,
 }
 
 /// Whether the guarantee is left out.

@@ -19,6 +19,7 @@ use crate::keyspace::results::Key;
 use crate::keyspace::storage::{Bucket, INDEXED, Record};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::SlotState;
+use crate::planted::{self, Bug};
 use crate::slot::KeySlot;
 
 /// Beyond either limit, a change makes its bucket stale instead of its key dirty.
@@ -110,7 +111,7 @@ impl Keyspace {
 impl Bucket {
     /// § A change of ownership makes even an empty bucket stale, so that a search waits for a cut that knows of it.
     pub(super) fn set_state(&mut self, state: SlotState) {
-        if std::mem::replace(&mut self.state, state) != state {
+        if std::mem::replace(&mut self.state, state) != state && !planted::is(Bug::OwnershipLeavesNoMark) {
             self.mark_stale();
         }
     }

@@ -43,6 +43,7 @@ mod replay;
 mod replica_reads;
 mod scenario;
 mod scripts;
+mod search_scripts;
 mod seeds;
 mod silent_leader;
 mod slow_disks;

@@ -19,6 +19,7 @@ use crate::simulation::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER, PAUSED_READS,
     READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
+use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::total::{check, print};
 use crate::simulation::world::run;
@@ -49,6 +50,8 @@ const UNBALANCED: &str = ": the accounts sum to ";
 const STILL_WAITING: &str = ": (still waiting), not ";
 const RAISED_TWICE: &str = " got 3, not ";
 const READ_OUT_OF_PLACE: &str = "STRLEN piped got ";
+/// Of searches.
+const DISAGREE: &str = ": searches and keys disagree: ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
@@ -134,6 +137,9 @@ const BUGS: &[Row] = &[
     row(Bug::LateStepCounts, DRAWN, 1, &[NOT_FINISHED, OTHER_OWNER]),
     row(Bug::DepartsWithVote, MEMBER_CRASHES, 1, &[GIVEN_UP]),
     row(Bug::ForgottenWithReplicas, MEMBER_CRASHES, 1, &[NO_HOME]),
+    row(Bug::SearchAwaitsNoCut, SEARCHES, 1, &[DISAGREE]),
+    row(Bug::SearchAwaitsNoBackfill, SEARCHES, 1, &[DISAGREE]),
+    row(Bug::OwnershipLeavesNoMark, SEARCHES, 1, &[DISAGREE]),
 ];
 
 /// A short run plants only this bug, which shows quickly.

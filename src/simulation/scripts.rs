@@ -26,13 +26,14 @@ use crate::simulation::outcome_scripts::{
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
 use crate::simulation::scenario::Scenario;
+use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 66] = [
+pub const SCRIPTS: [Scenario; 67] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -99,6 +100,7 @@ pub const SCRIPTS: [Scenario; 66] = [
     STOPPED_SCRIPTS,
     UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
+    SEARCHES,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

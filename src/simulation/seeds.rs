@@ -21,6 +21,7 @@ use crate::simulation::outcome_scripts::{
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::scenario::{ByLength, DRAWN, Scenario};
 use crate::simulation::scripts::SCRIPTS;
+use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 use crate::simulation::total::{check, print};
@@ -136,6 +137,12 @@ fn clients_of_a_living_node_get_exact_outcomes() {
 #[test]
 fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
     [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
+    print();
+}
+
+#[test]
+fn searches_agree_with_the_keys() {
+    (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, SEARCHES.name));
     print();
 }
 

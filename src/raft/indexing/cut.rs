@@ -1,5 +1,5 @@
-//! Takes cuts. A cut has what the indexes need in order to show the keyspace as it is between two entries: clones of the
-//! dirty and due records, and some records of stale buckets.
+//! Takes cuts. A cut has what the indexes need in order to show the keyspace as it is between two entries: clones of
+//! the dirty and due records, and some records of stale buckets.
 //!
 //! A stale bucket loses its documents at once, and gets them back over the following cuts. A new index starts with all
 //! buckets stale, so backfills, restarts and slot moves are one mechanism. A cut runs on the group's worker, and only

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::clock::Timestamp;
+use crate::planted::{self, Bug};
 use crate::raft::indexing::content::{KeyContent, Ledger};
 use crate::raft::indexing::cut::{Cut, Extent, IndexCut, IndexId};
 use crate::search::{Index, IndexStats, Prepared};
@@ -197,9 +198,9 @@ impl Status {
 impl View {
     fn lack(&self, need: &Need) -> Option<Lack> {
         let Extent { mark_count, stale, is_paused, .. } = &self.extent;
-        if *mark_count < need.mark_count {
+        if *mark_count < need.mark_count && !planted::is(Bug::SearchAwaitsNoCut) {
             Some(Lack::Cut)
-        } else if need.slots.without(stale) != need.slots {
+        } else if need.slots.without(stale) != need.slots && !planted::is(Bug::SearchAwaitsNoBackfill) {
             Some(if *is_paused { Lack::Memory } else { Lack::Backfill })
         } else {
             // § Only the log may declare a key gone, or a later leader with another clock could show it again.

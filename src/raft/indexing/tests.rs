@@ -276,7 +276,7 @@ fn draw_requests(dice: &mut Dice) -> Vec<(u8, String)> {
             15..18 => format!(r#"JSON.SET {key} $ {{"t":"{tag}","padding":"{padding}"}}"#),
             18 => format!(r#"JSON.SET {key} $.t "{tag}""#),
             19 => format!("RENAME {key} {other}"),
-            20 => format!("COPY {key} {other} REPLACE"),
+            20 if key != other => format!("COPY {key} {other} REPLACE"),
             21 => format!("MOVE {key} {}", 1 - database),
             22 => format!("DEL {other}"),
             _ => format!("SET {other} string PX {ms}"),
