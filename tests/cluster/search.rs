@@ -27,7 +27,7 @@ fn fill(cluster: &Cluster, count: usize) {
     let mut client = cluster.client();
     for number in 0..count {
         let (key, tag) = (format!("d:{number}"), ["even", "odd"][number % 2]);
-        assert_eq!(client.call(&["HSET", &key, "n", &number.to_string(), "t", tag]).unwrap().text(), "2");
+        assert_eq!(client.call(&["HSET", &key, "n", &number.to_string(), "t", tag]).expect("answers").text(), "2");
     }
 }
 
@@ -97,7 +97,7 @@ fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart
     let leader = cluster.leader_of("{d:0}absent");
     cluster.nodes[leader].kill();
     write_and_find(&cluster.nodes[(leader + 1) % 3]);
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    [1, 2].into_iter().for_each(|step| cluster.nodes[(leader + step) % 3].kill());
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     write_and_find(&cluster.nodes[leader]);
@@ -130,6 +130,27 @@ fn definitions_are_altered_renamed_and_flushed() {
     for flush in ["FLUSHDB", "FLUSHALL", "MULTI ; FLUSHDB ; EXEC"] {
         assert!(say(&mut client, &format!("{flush} ; FT.INFO i ; {CREATE}")).ends_with("OK ; Unknown index name ; OK"));
     }
+}
+
+#[test]
+fn the_searches_of_a_transaction_see_one_state_in_all_their_indexes() {
+    let (cluster, mut client) = one_node(0);
+    check(&mut client, &[("FT.CREATE j PREFIX 1 e: SCHEMA n NUMERIC", "OK")]);
+    let mut writer = connect(&cluster.nodes[0]);
+    let writing = std::thread::spawn(move || {
+        for number in 0..100 {
+            say(&mut writer, &format!("MULTI ; HSET d:{number} n 1 ; HSET e:{number} n 1 ; EXEC"));
+        }
+    });
+    let counts = "FT.SEARCH i * LIMIT 0 0 ; FT.SEARCH j * LIMIT 0 0 ; ".repeat(4);
+    let is_complete = || {
+        let replies = say(&mut client, &format!("MULTI ; {counts}EXEC"));
+        let totals: BTreeSet<&str> = replies.rsplit(" ; ").next().unwrap().split(' ').collect();
+        assert_eq!(totals.len(), 1, "{replies}");
+        totals.contains("100")
+    };
+    eventually(LIMIT, || "all writes are found".to_owned(), is_complete);
+    writing.join().unwrap();
 }
 
 #[test]
