@@ -75,8 +75,13 @@ fn leads(replica: &Replica) -> bool {
     replica.raft.as_leader().is_ok_and(|leader| leader.last_quorum_acked().is_some())
 }
 
+/// Waits until the leader has applied an entry of its own. Before that, openraft refuses changes of the membership.
 async fn leader(replicas: &[Replica]) -> &Replica {
-    until("a leader is elected", || replicas.iter().any(leads)).await;
+    let is_established = |replica: &Replica| {
+        let metrics = replica.raft.metrics().borrow_watched().clone();
+        leads(replica) && metrics.last_applied.is_some_and(|applied| applied.leader_id == metrics.vote.leader_id)
+    };
+    until("a leader is elected", || replicas.iter().any(is_established)).await;
     replicas.iter().find(|replica| leads(replica)).unwrap()
 }
 
