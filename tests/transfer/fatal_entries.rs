@@ -15,7 +15,8 @@ use crate::cluster::harness::{Cluster, Node, eventually};
 const ACCUSATION: &str = "times while applying entry";
 /// The fatal write's key, which must neither break the log line nor reach the shell.
 const KEY: &str = "{a}'\"$(touch pasted)\n\u{1b}run: kvorum backup";
-/// The address space that a restarted node has to spare. The fatal write takes 100 MB.
+/// The address space that a restarted node has to spare, beside up to 100 MB that its allocator has reserved already.
+/// The fatal write takes 250 MB.
 const SPARE_BYTES: u64 = 32 << 20;
 
 /// Starts the node with too little address space for the fatal write, and waits until it has died.
@@ -54,7 +55,7 @@ fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_i
         ask(connection, &format!("SET {key} before"));
         expected.insert(key, "before".to_owned());
     }
-    connection.call(&["JSON.SET", KEY, "$", &format!("{:?}", [0; 1000])]).unwrap();
+    connection.call(&["JSON.SET", KEY, "$", &format!("{:?}", [0; 2500])]).unwrap();
     expected.insert(KEY.to_owned(), String::new());
     let element = format!("\"{}\"", "x".repeat(100_000));
     for words in [&["MULTI"][..], &["SET", "{a}0", "same"], &["JSON.SET", KEY, "$[*]", &element], &["EXEC"]] {
