@@ -78,11 +78,7 @@ impl Circle {
 
     pub(super) fn contains(&self, point: u64) -> bool {
         let (centre, place) = (self.centre, Place::of_point(point));
-        let haversine = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
-        let narrowing = centre.latitude.to_radians().cos() * place.latitude.to_radians().cos();
-        let sum =
-            haversine(place.latitude - centre.latitude) + narrowing * haversine(place.longitude - centre.longitude);
-        2.0 * EARTH_RADIUS_METRES * sum.sqrt().min(1.0).asin() <= self.radius_metres
+        distance_metres([centre.longitude, centre.latitude], [place.longitude, place.latitude]) <= self.radius_metres
     }
 
     /// Ranges of points that cover the circle's bounding box.
@@ -113,4 +109,12 @@ fn band_point(band: u64, longitude: f64) -> u64 {
 /// Maps `-max..=max` to 32 bits. Values outside that range saturate.
 fn quantize(degrees: f64, max: f64) -> u64 {
     u64::from(((degrees + max) / (2.0 * max) * f64::from(u32::MAX)).round() as u32)
+}
+
+/// The great-circle distance between two places, each a longitude and a latitude in degrees.
+pub(super) fn distance_metres([from_longitude, from_latitude]: [f64; 2], [to_longitude, to_latitude]: [f64; 2]) -> f64 {
+    let haversine = |degrees: f64| libm::sin(degrees.to_radians() / 2.0).powi(2);
+    let narrowing = libm::cos(from_latitude.to_radians()) * libm::cos(to_latitude.to_radians());
+    let sum = haversine(to_latitude - from_latitude) + narrowing * haversine(to_longitude - from_longitude);
+    2.0 * EARTH_RADIUS_METRES * libm::asin(sum.clamp(0.0, 1.0).sqrt())
 }

@@ -19,6 +19,34 @@ enum Value<'a> {
     Map(Vec<(&'static str, Value<'a>)>),
 }
 
+/// Writes the RESP3 map around the rows of a search or an aggregation. `reply_pairs` writes a row's `pair_count`
+/// pairs.
+pub(super) fn reply_results<T>(
+    rows: impl ExactSizeIterator<Item = T>,
+    total: i64,
+    pair_count: usize,
+    reply: &mut Reply,
+    reply_pairs: impl Fn(T, &mut Reply),
+) {
+    reply.map(5);
+    reply.simple("attributes");
+    reply.array(0);
+    reply.simple("format");
+    reply.simple("STRING");
+    reply.simple("results");
+    reply.array(rows.len());
+    for row in rows {
+        reply.map(pair_count + 1);
+        reply_pairs(row, reply);
+        reply.simple("values");
+        reply.array(0);
+    }
+    reply.simple("total_results");
+    reply.integer(total);
+    reply.simple("warning");
+    reply.array(0);
+}
+
 impl Request {
     /// Writes the reply of FT.SEARCH.
     pub(crate) fn reply(&self, merged: &Part, reply: &mut Reply) {
@@ -30,25 +58,9 @@ impl Request {
                 reply.integer(total);
                 merged.rows.iter().for_each(|row| self.reply_row(row, reply, |_, _| {}));
             }
-            Protocol::Resp3 => {
-                reply.map(5);
-                reply.simple("attributes");
-                reply.array(0);
-                reply.simple("format");
-                reply.simple("STRING");
-                reply.simple("results");
-                reply.array(merged.rows.len());
-                for row in &merged.rows {
-                    reply.map(row_length + 1);
-                    self.reply_row(row, reply, Reply::simple);
-                    reply.simple("values");
-                    reply.array(0);
-                }
-                reply.simple("total_results");
-                reply.integer(total);
-                reply.simple("warning");
-                reply.array(0);
-            }
+            Protocol::Resp3 => reply_results(merged.rows.iter(), total, row_length, reply, |row, reply| {
+                self.reply_row(row, reply, Reply::simple);
+            }),
         }
     }
 

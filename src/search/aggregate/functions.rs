@@ -11,9 +11,8 @@ use super::limits::Meter;
 use super::time;
 use super::value::{Value, parse_number};
 use crate::search::SearchError;
+use crate::search::geo::distance_metres;
 
-/// The radius that Redis's GEO commands use.
-const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 /// A change of case makes UTF-8 at most this many times longer.
 const CASE_GROWTH_MAX: usize = 3;
 
@@ -226,12 +225,10 @@ fn geodistance(arguments: &Arguments<'_>, _: &mut Meter<'_>) -> Result<Value, Se
         });
         pair.map_or_else(|| vec![value.number().unwrap_or(f64::NAN)], Vec::from)
     };
-    let radians: Vec<f64> = arguments.values.iter().flat_map(coordinates).map(f64::to_radians).collect();
-    let [from_longitude, from_latitude, to_longitude, to_latitude] = radians[..] else {
+    let degrees: Vec<f64> = arguments.values.iter().flat_map(coordinates).collect();
+    let [from_longitude, from_latitude, to_longitude, to_latitude] = degrees[..] else {
         return Ok(Value::Number(f64::NAN));
     };
-    let haversine = |angle: f64| libm::sin(angle / 2.0) * libm::sin(angle / 2.0);
-    let across = libm::cos(from_latitude) * libm::cos(to_latitude) * haversine(to_longitude - from_longitude);
-    let half_chord = (haversine(to_latitude - from_latitude) + across).clamp(0.0, 1.0).sqrt();
-    Ok(Value::Number((2.0 * EARTH_RADIUS_METERS * libm::asin(half_chord) * 100.0).round() / 100.0))
+    let metres = distance_metres([from_longitude, from_latitude], [to_longitude, to_latitude]);
+    Ok(Value::Number((metres * 100.0).round() / 100.0))
 }

@@ -8,6 +8,7 @@ use super::limits::MADE_BYTES;
 use super::value::Value;
 use crate::protocol::{Protocol, Reply};
 use crate::search::SearchError;
+use crate::search::reply::reply_results;
 
 #[derive(Debug)]
 pub(super) struct Record {
@@ -68,26 +69,10 @@ impl Table {
                 reply.integer(self.total as i64);
                 records.for_each(|record| record.reply(&self.properties, reply));
             }
-            Protocol::Resp3 => {
-                reply.map(5);
-                reply.simple("attributes");
-                reply.array(0);
-                reply.simple("format");
-                reply.simple("STRING");
-                reply.simple("results");
-                reply.array(count);
-                for record in records {
-                    reply.map(2);
-                    reply.simple("extra_attributes");
-                    record.reply(&self.properties, reply);
-                    reply.simple("values");
-                    reply.array(0);
-                }
-                reply.simple("total_results");
-                reply.integer(self.total as i64);
-                reply.simple("warning");
-                reply.array(0);
-            }
+            Protocol::Resp3 => reply_results(records, self.total as i64, 1, reply, |record, reply| {
+                reply.simple("extra_attributes");
+                record.reply(&self.properties, reply);
+            }),
         }
     }
 }
