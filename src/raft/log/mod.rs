@@ -11,6 +11,7 @@
 //! | `queue` | the writer's input queue, which is fair between replicas |
 //! | `writer` | the writer thread: drain the queue, write, fdatasync, call back |
 //! | `segments` | the segment files: appending batches and deleting old segments |
+//! | `marks` | what is recorded of each replica, and which old segments are still needed |
 //! | `direct` | direct I/O for `appendfsync always` |
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
 //! | `durable_lsn` | the file that tells the next start how far the log was synced |
@@ -39,6 +40,7 @@ mod format;
 pub mod fuzzing;
 mod held;
 mod history;
+mod marks;
 #[cfg(test)]
 mod memory_disk;
 mod node_log;

@@ -23,9 +23,10 @@ use crate::raft::log::format::{
     BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, batch_offsets, payload,
     read_segment_header, take_record, unseal,
 };
+use crate::raft::log::marks::{Highest, OldSegment, drop_from};
 use crate::raft::log::place::{Piece, Place, SegmentFile};
 use crate::raft::log::search::tells_durable;
-use crate::raft::log::segments::{Highest, LogEnd, OldSegment, drop_from, first_lsn};
+use crate::raft::log::segments::{LogEnd, first_lsn};
 use crate::raft::log::tail::{Allowance, Tail};
 use crate::raft::log::writer::MOVED_BYTES_MIN;
 use crate::raft::types::{Batch, Entry, LogId};

@@ -5,14 +5,13 @@
 //! node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
-use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use parking_lot::Mutex;
 
 use crate::clock::Boottime;
 use crate::metrics::LogMetrics;
@@ -28,10 +27,10 @@ use crate::raft::log::failed_sync;
 use crate::raft::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, LogKey, Record, Salt, StartMark, put_record, seal, segment_header,
 };
+use crate::raft::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
 use crate::raft::log::node_log::{Fsync, LogOptions};
 use crate::raft::log::place::SegmentFile;
 use crate::raft::log::room::Room;
-use crate::raft::types::{LogId, Vote};
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,72 +54,6 @@ pub const RESERVE_BYTES: u64 = 4 << 20;
 pub const ROOM_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a free file descriptor.
 const CROWDED_MAX: Duration = Duration::from_secs(30);
-
-/// One replica's state according to the records written so far. Each new segment starts with every replica's mark.
-///
-/// § A mark is updated as records are written, and is not copied from the replica's memory, which runs ahead of the
-/// queue. A segment header built from memory could be followed by an older vote, or could claim a purge that the
-/// records after it do not reflect yet.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Mark {
-    pub vote: Option<Vote>,
-    pub purged: Option<LogId>,
-    pub snapshot: Option<LogId>,
-    pub last: Option<LogId>,
-}
-
-impl Mark {
-    pub fn purge(&mut self, log_id: LogId) {
-        if self.purged.is_none_or(|purged| purged.index <= log_id.index) {
-            self.purged = Some(log_id);
-        }
-        if self.last.is_none_or(|last| last.index <= log_id.index) {
-            self.last = Some(log_id);
-        }
-    }
-}
-
-pub type Marks = BTreeMap<LogKey, Mark>;
-
-/// A segment that is not written any more.
-#[derive(Debug)]
-pub struct OldSegment {
-    pub path: PathBuf,
-    pub bytes: u64,
-    pub highest: Arc<Highest>,
-}
-
-impl OldSegment {
-    fn is_needed(&self, marks: &Marks) -> bool {
-        self.highest.iter().any(|(key, highest)| {
-            marks.get(key).is_some_and(|mark| mark.purged.is_none_or(|purged| purged.index < *highest))
-        })
-    }
-
-    pub fn drop_from(&mut self, key: LogKey, from: u64) {
-        if self.highest.get(&key).is_some_and(|highest| *highest >= from) {
-            drop_from(Arc::make_mut(&mut self.highest), key, from);
-        }
-    }
-}
-
-/// For each replica, the highest index of the entries that lie at least partly in a segment.
-pub type Highest = BTreeMap<LogKey, u64>;
-
-/// Lowers a replica's highest index after a truncation. § Truncated entries must not keep a segment alive. A leader
-/// that was cut off may have logged many entries that no other replica has. They would pin their segments, and all
-/// later ones, until the group's log reached the same index again.
-pub fn drop_from(highest: &mut Highest, key: LogKey, from: u64) {
-    if let Entry::Occupied(mut highest) = highest.entry(key) {
-        match from.checked_sub(1) {
-            Some(last) => *highest.get_mut() = last.min(*highest.get()),
-            None => drop(highest.remove()),
-        }
-    }
-}
-
-/// The highest indexes in each old segment, oldest first. `NodeLog::pins` uses them to find what blocks deletion.
-pub type OldContents = Arc<Mutex<Vec<Arc<Highest>>>>;
 
 /// The end of what was recovered; the log goes on from here in a new segment.
 #[derive(Debug, Default)]

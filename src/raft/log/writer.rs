@@ -21,10 +21,11 @@ use crate::raft::log::error::LogError;
 use crate::raft::log::format::{
     BATCH_HEADER_BYTES, LogKey, Record, payload, put_entry, put_part, put_record, put_rest,
 };
+use crate::raft::log::marks::Marks;
 use crate::raft::log::node_log::{Fsync, Tails};
 use crate::raft::log::place::{Piece, Place};
 use crate::raft::log::queue::{Item, Lanes, Next, Queue, Waiter};
-use crate::raft::log::segments::{Marks, ROOM_INTERVAL, Segments};
+use crate::raft::log::segments::{ROOM_INTERVAL, Segments};
 use crate::raft::log::tail::{Allowance, entry_bytes};
 use crate::raft::types::{Entry, LogId};
 
