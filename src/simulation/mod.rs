@@ -42,6 +42,7 @@ mod quiet;
 mod replay;
 mod replica_reads;
 mod scenario;
+mod script_list;
 mod scripts;
 mod search_scripts;
 mod seeds;

@@ -20,7 +20,7 @@ use crate::simulation::outcome_scripts::{
 };
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::scenario::{ByLength, DRAWN, Scenario};
-use crate::simulation::scripts::SCRIPTS;
+use crate::simulation::script_list::SCRIPTS;
 use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};

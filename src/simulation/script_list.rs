@@ -1,0 +1,102 @@
+//! The list of all scripted scenarios.
+
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::collection_scripts::{
+    JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
+};
+use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
+use crate::simulation::founder_scripts::LOST_FOUNDER;
+use crate::simulation::growth::GROWTH;
+use crate::simulation::load_scripts::HOT_SLOTS;
+use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
+use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
+use crate::simulation::mixed_scripts::{
+    DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
+    UNLEASED_DEPOSED_READS,
+};
+use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
+use crate::simulation::outcome_scripts::{
+    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
+};
+use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
+use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
+use crate::simulation::scenario::Scenario;
+use crate::simulation::scripts::{
+    CUT_LINK, DEAF_TRANSFERS, DEPARTURES, EVERY_SECOND, FIGURE_EIGHT, FULL_DISKS, LASTING_LEADERS, LONE_LEADER,
+    LOSS_OF_ALL, LOST_CANDIDATE, LOST_LEASE, LOST_QUORUM, LOST_SENDER, PAUSED_READS, QUICK_RESTARTS, READ_INDEX,
+    SLOW_CLOCK, SOLE_VOTERS, WIPE,
+};
+use crate::simulation::search_scripts::SEARCHES;
+use crate::simulation::silent_leader::SILENT_LEADER;
+use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+
+/// Without a planted bug, none of them finds anything.
+pub const SCRIPTS: [Scenario; 67] = [
+    WIPE,
+    LONE_LEADER,
+    LOST_LEASE,
+    READ_INDEX,
+    DEAF_TRANSFERS,
+    FIGURE_EIGHT,
+    QUICK_RESTARTS,
+    LASTING_LEADERS,
+    SLOW_CLOCK,
+    PAUSED_READS,
+    SOLE_VOTERS,
+    DEPARTURES,
+    CUT_LINK,
+    LOST_QUORUM,
+    LOST_CANDIDATE,
+    LOSS_OF_ALL,
+    EVERY_SECOND,
+    LOST_SENDER,
+    FULL_DISKS,
+    LOST_FOUNDER,
+    GROWTH,
+    MEMBER_CRASHES,
+    GROUP_CRASHES,
+    MOVE_CRASHES,
+    META_OUTAGE,
+    MOVE_CUT,
+    HOT_SLOTS,
+    REPLICA_READS,
+    UNLEASED_REPLICA_READS,
+    STALE_REPLICA_READS,
+    EVICTIONS,
+    VOLATILE_EVICTIONS,
+    JOINT_COLLECTIONS,
+    MOVING_COLLECTIONS,
+    JOINT_BANK,
+    MOVING_BANK,
+    RETURNING_WATCH,
+    PLAIN_JOINT_COLLECTIONS,
+    PLAIN_MOVING_COLLECTIONS,
+    PLAIN_JOINT_BANK,
+    PLAIN_MOVING_BANK,
+    BROKEN_LINKS,
+    BROKEN_WATCH,
+    PLAIN_HAND_OVERS,
+    SILENT_LEADER,
+    BURIED_CALL,
+    EXACT_OUTCOMES,
+    LATE_CALL,
+    LONG_WAIT,
+    MEMORY_OUTCOMES,
+    MOVING_OUTCOMES,
+    OVERTAKEN_CALL,
+    STALE_USERS,
+    SLOW_DISKS,
+    UNLEASED_SLOW_DISKS,
+    MEMORY_RESTARTS,
+    PLAIN_MEMORY_RESTARTS,
+    MEMORY_RESETS,
+    DEPOSED_READS,
+    MIXED,
+    MOVING_MIXED,
+    PLAIN_MIXED,
+    RACING_WATCHES,
+    STOPPED_SCRIPTS,
+    UNCOMMITTED_READS,
+    UNLEASED_DEPOSED_READS,
+    SEARCHES,
+];
