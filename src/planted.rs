@@ -1,4 +1,4 @@
-//! !Bugs that the simulation plants to show that it would find them (`simulation/planted_bugs.rs`). Each bug removes
+//! Bugs that the simulation plants to show that it would find them (`simulation/planted_bugs.rs`). Each bug removes
 //! one guarantee, and exists only in tests.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! !Forms the cluster for a machine whose node belongs to no cluster yet, or may have lost acknowledged entries. It
+//! Forms the cluster for a machine whose node belongs to no cluster yet, or may have lost acknowledged entries. It
 //! founds or joins as `bootstrap/formation.rs` and `bootstrap/power_loss.rs` do, but the simulation delivers
 //! its questions to the peers directly.
 

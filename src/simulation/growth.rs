@@ -1,4 +1,4 @@
-//! !Scenarios in which nodes join and leave while the meta leader, the groups' leaders, the node itself or any other
+//! Scenarios in which nodes join and leave while the meta leader, the groups' leaders, the node itself or any other
 //! node is killed or cut off, and in which nodes stay away until they are given up. Groups and slots come and go with
 //! the nodes.
 

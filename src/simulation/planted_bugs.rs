@@ -1,4 +1,4 @@
-//! !Checks that the simulation finds each planted bug within a few seeds, by the check that is meant for it, and finds
+//! Checks that the simulation finds each planted bug within a few seeds, by the check that is meant for it, and finds
 //! nothing in the same seed without the bug.
 
 use std::collections::BTreeSet;

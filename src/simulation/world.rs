@@ -1,4 +1,4 @@
-//! !The whole cluster, its clients and its faults, stepped a millisecond at a time. `deeds.rs` has the actions on the
+//! The whole cluster, its clients and its faults, stepped a millisecond at a time. `deeds.rs` has the actions on the
 //! cluster, `sight.rs` the observations, and `ends.rs` and `invariants` the checks.
 
 mod deeds;

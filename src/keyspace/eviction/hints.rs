@@ -1,4 +1,4 @@
-//! !The upper layers' interface to a keyspace's access marks: setting their form and tick, and copying them to other
+//! The upper layers' interface to a keyspace's access marks: setting their form and tick, and copying them to other
 //! replicas.
 
 use serde::{Deserialize, Serialize};

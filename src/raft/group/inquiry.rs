@@ -1,4 +1,4 @@
-//! !A replica's answers to a node that forwards calls (an origin): the floor for its next calls, and the outcome of an
+//! A replica's answers to a node that forwards calls (an origin): the floor for its next calls, and the outcome of an
 //! earlier call (`raft/outcomes/`).
 
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! !Decides whether the next entry waits for the clients that were just answered. Hot path.
+//! Decides whether the next entry waits for the clients that were just answered. Hot path.
 //!
 //! A client that sends one command at a time comes back soon after its reply. If the next entry held only the first
 //! clients to return, the others would wait for that entry and then for their own, and three nodes would pay for a

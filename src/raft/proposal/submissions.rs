@@ -1,4 +1,4 @@
-//! !The proposer's queue: chunks that wait to become part of an entry. Hot path.
+//! The proposer's queue: chunks that wait to become part of an entry. Hot path.
 //!
 //! § The queue is bounded in bytes as well as in chunks. A leader that is cut off from its followers but not from its
 //! clients accepts writes until its window is full. Each client then gives up, reconnects and sends more.

@@ -1,4 +1,4 @@
-//! !The state that one replica of a data group has applied. Its state machine, its tasks and its handle
+//! The state that one replica of a data group has applied. Its state machine, its tasks and its handle
 //! (`raft/group/handle.rs`) share this state.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! !openraft's state machine for a data group. It applies entries (`raft/state_machine/apply.rs`), and builds, sends
+//! openraft's state machine for a data group. It applies entries (`raft/state_machine/apply.rs`), and builds, sends
 //! and installs snapshots. Hot path.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! !A replica that starts from a snapshot, whose buckets may be newer than its head, reaches the same state as a
+//! A replica that starts from a snapshot, whose buckets may be newer than its head, reaches the same state as a
 //! replica that applied every entry.
 
 use std::time::Duration;

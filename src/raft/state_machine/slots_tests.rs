@@ -1,4 +1,4 @@
-//! !Each step takes effect once, in order, and only for its own move.
+//! Each step takes effect once, in order, and only for its own move.
 
 use super::*;
 

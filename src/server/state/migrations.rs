@@ -1,4 +1,4 @@
-//! !Jobs: the slot moves that clients have asked this node for with CLUSTER MIGRATESLOTS or CLUSTER MIGRATION IMPORT.
+//! Jobs: the slot moves that clients have asked this node for with CLUSTER MIGRATESLOTS or CLUSTER MIGRATION IMPORT.
 //! Each request is one job, whose status clients can query.
 //!
 //! A job's status is read from the topology when a client asks. As in Valkey and Redis, jobs are kept only in memory,

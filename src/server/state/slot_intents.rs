@@ -1,4 +1,4 @@
-//! !The moves that `CLUSTER SETSLOT n MIGRATING id` has announced on this node. `redis-cli --cluster reshard` sends
+//! The moves that `CLUSTER SETSLOT n MIGRATING id` has announced on this node. `redis-cli --cluster reshard` sends
 //! that command before it asks for a slot's keys to migrate them one by one. Here the slot moves as a whole at
 //! `SETSLOT n NODE id`, so the tool is told that an announced slot has no keys.
 //!

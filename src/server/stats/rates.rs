@@ -1,4 +1,4 @@
-//! !A node's current rates per second (INFO's `instantaneous_*`), and the values of its counters at the last CONFIG
+//! A node's current rates per second (INFO's `instantaneous_*`), and the values of its counters at the last CONFIG
 //! RESETSTAT.
 
 use std::time::Duration;

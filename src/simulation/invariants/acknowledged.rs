@@ -1,4 +1,4 @@
-//! !Checks that an acknowledged write is in every later readable state of its key, whether or not a client reads it.
+//! Checks that an acknowledged write is in every later readable state of its key, whether or not a client reads it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! !Checks that a group never has fewer voters than configured, whatever moves, joins or leaves, and that the topology
+//! Checks that a group never has fewer voters than configured, whatever moves, joins or leaves, and that the topology
 //! knows every voter.
 
 use crate::cluster::{ReplicaId, Topology};

@@ -1,4 +1,4 @@
-//! !Checks that replicas that have applied the same entries hold the same data, slots and time, whatever restarts and
+//! Checks that replicas that have applied the same entries hold the same data, slots and time, whatever restarts and
 //! snapshot installs they went through.
 
 use std::collections::{BTreeMap, BTreeSet};

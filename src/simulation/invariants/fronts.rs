@@ -1,4 +1,4 @@
-//! !Checks that each leader sends entries first to just enough followers for a quorum, and lets the others wait. A
+//! Checks that each leader sends entries first to just enough followers for a quorum, and lets the others wait. A
 //! leader that did not would only be slower, so no other check would notice.
 
 use crate::simulation::invariants::Seen;

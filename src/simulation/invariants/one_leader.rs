@@ -1,4 +1,4 @@
-//! !Checks that a log never goes back to an earlier leadership (Raft section 5.4). With openraft's ids a leadership is
+//! Checks that a log never goes back to an earlier leadership (Raft section 5.4). With openraft's ids a leadership is
 //! a term and a replica, so one term may have two leaderships in succession.
 
 use std::collections::{BTreeMap, BTreeSet};

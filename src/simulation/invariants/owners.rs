@@ -1,4 +1,4 @@
-//! !Checks that a slot has one owner at any time, whichever nodes, logs or snapshots the groups have their state from,
+//! Checks that a slot has one owner at any time, whichever nodes, logs or snapshots the groups have their state from,
 //! and that the final owner is the group that the topology names.
 
 use crate::cluster::GroupId;

@@ -1,4 +1,4 @@
-//! !Actions on the cluster: starting, stopping, adding and removing nodes, cutting links, and requests of operators and
+//! Actions on the cluster: starting, stopping, adding and removing nodes, cutting links, and requests of operators and
 //! clients.
 
 use std::collections::{BTreeMap, BTreeSet};

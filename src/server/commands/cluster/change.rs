@@ -1,4 +1,4 @@
-//! !The CLUSTER subcommands that change the cluster's nodes: those of Redis that have a meaning here, and those that
+//! The CLUSTER subcommands that change the cluster's nodes: those of Redis that have a meaning here, and those that
 //! the `kvorum` program uses.
 //!
 //! MEET adds a node. FORGET removes a node after its data has moved to the others. Replicas, epochs and the
