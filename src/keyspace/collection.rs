@@ -153,9 +153,9 @@ impl Collection {
         self.parts.into_iter()
     }
 
-    /// The leaf to store as a record's body, if the collection is no more than that.
+    /// The leaf to store as a record's body, if the collection is no more than that and the flags can hold its shape.
     pub(super) fn sole_leaf(&self) -> Option<&Leaf> {
-        let (first, others) = self.parts.split_first()?;
+        let (first, others) = self.parts.split_first().filter(|_| self.shape.further_number().is_none())?;
         first.sole_leaf().filter(|_| others.iter().all(Tree::is_empty))
     }
 

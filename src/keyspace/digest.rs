@@ -31,6 +31,7 @@ fn digest_of(record: &Record, database: u8, hasher: MemberHasher) -> u64 {
     let mut key = crc32fast::Hasher::new();
     key.update(&traits.expire_at.map_or(i64::MIN, |at| at.0).to_le_bytes());
     key.update(&[u8::from(traits.edited) | traits.shape.flags()]);
+    key.update(traits.shape.further_number().as_slice());
     key.update(record.key());
     let mut value = crc32fast::Hasher::new();
     match (record.collection(hasher), record.value()) {

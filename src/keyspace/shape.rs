@@ -11,6 +11,12 @@ pub enum ValueType {
     Stream,
     Json,
     Bloom,
+    Cuckoo,
+    CountMin,
+    TopK,
+    TDigest,
+    TimeSeries,
+    VectorSet,
 }
 
 /// What OBJECT ENCODING shows. The names are Redis's, because tools look for them.
@@ -34,9 +40,8 @@ pub enum Encoding {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Shape(u8);
 
-/// By number, each with the feature level that introduced it. New shapes go to the end. Number 15 is kept as an
-/// escape to further shapes.
-const SHAPES: [(ValueType, Encoding, u16); 14] = [
+/// Each with the feature level that introduced it. New shapes go to the end.
+const SHAPES: [(ValueType, Encoding, u16); 20] = [
     (ValueType::String, Encoding::Raw, 1),
     (ValueType::List, Encoding::Listpack, 2),
     (ValueType::List, Encoding::Quicklist, 2),
@@ -51,7 +56,18 @@ const SHAPES: [(ValueType, Encoding, u16); 14] = [
     (ValueType::Stream, Encoding::Stream, 2),
     (ValueType::Json, Encoding::Raw, 3),
     (ValueType::Bloom, Encoding::Raw, 3),
+    (ValueType::Cuckoo, Encoding::Raw, 4),
+    (ValueType::CountMin, Encoding::Raw, 4),
+    (ValueType::TopK, Encoding::Raw, 4),
+    (ValueType::TDigest, Encoding::Raw, 4),
+    (ValueType::TimeSeries, Encoding::Raw, 4),
+    (ValueType::VectorSet, Encoding::Raw, 4),
 ];
+/// The four bits of a record's flags tell this many shapes apart. The next number is free, for a type with many small
+/// keys. All later shapes are *further shapes*, whose flags hold [`ESCAPE`].
+const FLAGGED_COUNT: u8 = 14;
+/// In snapshots and moves, these flags are followed by one byte with the shape's number.
+const ESCAPE: u8 = 15;
 
 impl Shape {
     pub const STRING: Self = Self(0);
@@ -67,17 +83,24 @@ impl Shape {
         Self(SHAPES.iter().position(|shape| shape.0 == value_type).expect("every type has a shape") as u8)
     }
 
-    /// The shape in the upper four bits of a record's flags. See [`Self::is_known`].
+    /// The shape in the upper four bits of a flat record's flags, which is never a further shape.
     pub fn of_flags(flags: u8) -> Self {
         Self(flags >> 4)
     }
 
-    pub fn flags(self) -> u8 {
-        self.0 << 4
+    /// The shape of a stored record. `next_byte` reads the byte behind the flags. `None` if the shape is unknown.
+    pub(super) fn of_stored<E>(flags: u8, next_byte: impl FnOnce() -> Result<u8, E>) -> Result<Option<Self>, E> {
+        let shape = Self(if flags >> 4 == ESCAPE { next_byte()? } else { flags >> 4 });
+        Ok((usize::from(shape.0) < SHAPES.len() && shape.flags() == flags & 0xF0).then_some(shape))
     }
 
-    pub fn is_known(self) -> bool {
-        usize::from(self.0) < SHAPES.len()
+    pub fn flags(self) -> u8 {
+        if self.0 < FLAGGED_COUNT { self.0 << 4 } else { ESCAPE << 4 }
+    }
+
+    /// The number of a further shape. § The flags cannot hold it, so such a value is never stored inside its record.
+    pub(super) fn further_number(self) -> Option<u8> {
+        (self.0 >= FLAGGED_COUNT).then_some(self.0)
     }
 
     pub fn value_type(self) -> ValueType {
@@ -105,7 +128,23 @@ impl ValueType {
             Self::Stream => "stream",
             Self::Json => "ReJSON-RL",
             Self::Bloom => "MBbloom--",
+            Self::Cuckoo => "MBbloomCF",
+            Self::CountMin => "CMSk-TYPE",
+            Self::TopK => "TopK-TYPE",
+            Self::TDigest => "TDIS-TYPE",
+            Self::TimeSeries => "TSDB-TYPE",
+            Self::VectorSet => "vectorset",
         }
+    }
+
+    /// Whether Redis has the type in a module.
+    pub(crate) fn is_of_module(self) -> bool {
+        !matches!(self, Self::String | Self::List | Self::Set | Self::SortedSet | Self::Hash | Self::Stream)
+    }
+
+    /// The feature level that introduced the type.
+    pub(crate) fn level(self) -> u16 {
+        Shape::first_of(self).level()
     }
 }
 

@@ -101,6 +101,12 @@ impl Traits {
         self.shape.flags() | expires | if self.edited { FLAG_EDITED } else { 0 }
     }
 
+    /// Appends the flags as snapshots and moves store them, with `others` set too.
+    pub fn store_flags(self, others: u8, out: &mut Vec<u8>) {
+        out.push(self.flags() | others);
+        out.extend(self.shape.further_number());
+    }
+
     pub(super) fn expiry_bytes(self) -> usize {
         if self.expire_at.is_some() { EXPIRY_BYTES } else { 0 }
     }

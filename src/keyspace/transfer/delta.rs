@@ -3,7 +3,7 @@
 //! ```text
 //! change:  flags u8 | database << 28 + key length u32 | mark u32 | offset u32 | length u32 |
 //!          [expire_at i64] | key | bytes
-//! flags:   1 expires, 2 edited, 4 removed, 8 part, shape << 4
+//! flags:   1 expires, 2 edited, 4 removed, 8 part, shape << 4; shape 15 is followed by the real shape u8
 //! ```
 //! Integers are little-endian. A string longer than [`PIECE_BYTES`] comes as its first piece, then as parts that are
 //! written into it. The bytes of a collection are splices (`splice.rs`): a part applies them to the collection that is
@@ -296,7 +296,7 @@ impl Delta {
     fn head(&self, record: &Record, flags: u8, bytes: Range<usize>, page: &mut Vec<u8>) {
         let traits = record.traits();
         let number = |number: usize| u32::try_from(number).expect("strings are limited to 512 MB");
-        page.push(flags | traits.flags());
+        traits.store_flags(flags, page);
         let key_field = u32::from(self.database) << DATABASE_SHIFT | number(record.key().len());
         for field in [key_field, record.mark.bits(), number(bytes.start), number(bytes.len())] {
             page.extend_from_slice(&field.to_le_bytes());

@@ -3,7 +3,7 @@
 //! ```text
 //! piece:   key slot u16 | database << 4 + owned u8 | position index u64 | position op u32 | records u32 | record ...
 //! record:  flags u8 | key length u32 | value length u32 | mark u32 | [expire_at i64] | key | value
-//! flags:   1 expires, 2 edited, 8 part, shape << 4
+//! flags:   1 expires, 2 edited, 8 part, shape << 4; shape 15 is followed by the real shape u8
 //! ```
 //! Integers are little-endian. A bucket is one piece or several. The value of a collection is splices (`splice.rs`),
 //! and a large one goes on in further records that are flagged as parts. Hashes of keys are not stored, since they
@@ -221,7 +221,7 @@ impl<'a> Piece<'a> {
     /// Appends a record up to its value. Returns where the value's length belongs, and where the value begins.
     fn begin_record(&mut self, record: &Record, flags: u8, offset: &[u8]) -> (usize, usize) {
         let (traits, key) = (record.traits(), record.key());
-        self.out.push(traits.flags() | flags);
+        traits.store_flags(flags, self.out);
         self.out.extend_from_slice(&length_field(key.len()));
         let length_at = self.out.len();
         self.out.extend_from_slice(&[0; 4]);

@@ -40,13 +40,14 @@ impl Keyspace {
     }
 
     fn read_record<'a>(&self, bytes: &mut Cursor<'a>, key_slot: KeySlot) -> Result<Restored<'a>, ImportError> {
-        let [flags] = bytes.array()?;
+        let (flags, shape) = bytes.flags()?;
         if flags & FLAG_REMOVED != 0 {
             return Err(ImportError::Flags(flags));
         }
         let (key_bytes, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
-        let mut fields = Fields { flags, mark: AccessMark::from_bits(bytes.u32()?), key_bytes, value_bytes, offset: 0 };
-        if flags & FLAG_PART != 0 && Shape::of_flags(flags) == Shape::STRING {
+        let mark = AccessMark::from_bits(bytes.u32()?);
+        let mut fields = Fields { flags, shape, mark, key_bytes, value_bytes, offset: 0 };
+        if flags & FLAG_PART != 0 && shape == Shape::STRING {
             fields.offset = bytes.u32()? as usize;
             if (fields.offset + value_bytes) as u64 > STRING_BYTES_MAX {
                 return Err(ImportError::Flags(flags));

@@ -1,5 +1,6 @@
 //! Reading the bytes of a snapshot's piece or a move's page. Damaged bytes give errors, never panics.
 
+use crate::keyspace::shape::Shape;
 use crate::slot::KeySlot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -32,6 +33,13 @@ impl<'a> Cursor<'a> {
         let (taken, rest) = self.0.split_first_chunk().ok_or(ImportError::Truncated)?;
         self.0 = rest;
         Ok(*taken)
+    }
+
+    /// A record's flags, and the shape that they begin.
+    pub fn flags(&mut self) -> Result<(u8, Shape), ImportError> {
+        let [flags] = self.array()?;
+        let shape = Shape::of_stored(flags, || self.array().map(u8::from_le_bytes))?;
+        Ok((flags, shape.ok_or(ImportError::Flags(flags))?))
     }
 
     pub fn u32(&mut self) -> Result<u32, ImportError> {

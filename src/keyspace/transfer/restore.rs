@@ -13,6 +13,7 @@ use crate::keyspace::transfer::splice::Splice;
 /// The fields that both formats have before a key.
 pub struct Fields {
     pub flags: u8,
+    pub shape: Shape,
     pub mark: AccessMark,
     pub key_bytes: usize,
     pub value_bytes: usize,
@@ -31,13 +32,10 @@ pub enum Restored<'a> {
 impl<'a> Restored<'a> {
     /// Reads the expiry, the key and the value that follow `fields`.
     pub fn read(fields: Fields, bytes: &mut Cursor<'a>, context: &Context) -> Result<Self, ImportError> {
-        let Fields { flags, mark, key_bytes, value_bytes, offset } = fields;
+        let Fields { flags, shape, mark, key_bytes, value_bytes, offset } = fields;
         let expire_at = if flags & FLAG_EXPIRES == 0 { None } else { Some(Timestamp(bytes.u64()?.cast_signed())) };
-        let (key, value, traits) =
-            (bytes.take(key_bytes)?, bytes.take(value_bytes)?, Traits::of_flags(flags, expire_at));
-        if !traits.shape.is_known() {
-            return Err(ImportError::Flags(flags));
-        }
+        let (key, value) = (bytes.take(key_bytes)?, bytes.take(value_bytes)?);
+        let traits = Traits { shape, ..Traits::of_flags(flags, expire_at) };
         Ok(match (traits.shape, flags & FLAG_PART) {
             (Shape::STRING, 0) => {
                 // § The gaps of a sparse bitmap took no memory before the restart either.

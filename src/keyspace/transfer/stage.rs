@@ -52,7 +52,7 @@ impl Keyspace {
     }
 
     fn change_from<'a>(&self, bytes: &mut Cursor<'a>) -> Result<(u8, Restored<'a>), ImportError> {
-        let ([flags], key_field, mark) = (bytes.array()?, bytes.u32()?, AccessMark::from_bits(bytes.u32()?));
+        let ((flags, shape), key_field, mark) = (bytes.flags()?, bytes.u32()?, AccessMark::from_bits(bytes.u32()?));
         let (database, key_bytes) = ((key_field >> DATABASE_SHIFT) as u8, (key_field % (1 << DATABASE_SHIFT)) as usize);
         let (offset, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
         // § A patch past the end is padded, so a damaged offset could allocate any amount.
@@ -63,6 +63,9 @@ impl Keyspace {
             bytes.take(if flags & FLAG_EXPIRES != 0 { size_of::<i64>() } else { 0 })?;
             return Ok((database, Restored::Removed(bytes.take(key_bytes)?)));
         }
-        Ok((database, Restored::read(Fields { flags, mark, key_bytes, value_bytes, offset }, bytes, &self.context)?))
+        Ok((
+            database,
+            Restored::read(Fields { flags, shape, mark, key_bytes, value_bytes, offset }, bytes, &self.context)?,
+        ))
     }
 }
