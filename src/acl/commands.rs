@@ -130,6 +130,9 @@ pub(super) fn level_of_rule(word: &[u8]) -> u16 {
         [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
             Some(Category::Json | Category::Bloom) => 3,
             Some(Category::Search) => SEARCH_LEVEL,
+            Some(Category::Cuckoo | Category::CountMin | Category::TopK | Category::TDigest | Category::TimeSeries) => {
+                4
+            }
             _ => FIRST_LEVEL,
         },
         [b'+' | b'-', name @ ..] => table::rows_and_subcommands()

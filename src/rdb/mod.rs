@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `kinds` | the type bytes and versions |
 //! | `read`, `read_stream`, `write` | values |
-//! | `modules`, `cbor` | JSON documents and Bloom filters |
+//! | `modules/`, `cbor` | the types that Redis has in modules |
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
 //! | `trailer`, `file/` | the payloads of DUMP; whole files |
@@ -41,6 +41,7 @@ pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
 pub use modules::is_module_payload;
+pub(crate) use modules::payload_level;
 pub use output::Output;
 pub use read::{Element, read_value};
 pub use trailer::{check_trailer, stated_version, with_trailer};

@@ -51,6 +51,12 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), key, output),
             ValueType::Json => write_document(&collection.into(), key, output),
             ValueType::Bloom => write_filter(&collection.into(), key, output),
+            ValueType::Cuckoo => todo!(),
+            ValueType::CountMin => todo!(),
+            ValueType::TopK => todo!(),
+            ValueType::TDigest => todo!(),
+            ValueType::TimeSeries => todo!(),
+            ValueType::VectorSet => todo!(),
             ValueType::Stream => write_stream(&collection.into(), key, output),
         },
     }

@@ -116,7 +116,7 @@ fn report(flags: &BackupFlags, summary: &FileSummary, name: &Path) -> String {
         Version::REDIS_7_4 => "Redis 7.4",
         Version(_) => "Redis 8.8",
     };
-    let modules = if summary.needs_modules { ", given modules that read its JSON or Bloom keys" } else { "" };
+    let modules = if summary.needs_modules { ", given the modules for its keys' types" } else { "" };
     let settings = if flags.with_settings {
         "It includes the ACL users and the cluster-wide settings."
     } else {

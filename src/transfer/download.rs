@@ -20,7 +20,7 @@ pub struct FileSummary {
     pub key_count: u64,
     pub bytes: u64,
     pub version: Version,
-    /// It has JSON documents or Bloom filters.
+    /// It has values that Redis reads only with a module, such as JSON documents.
     pub needs_modules: bool,
 }
 

@@ -98,6 +98,12 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
     match collection.value_type() {
         ValueType::Json => send_document(name, Document::from(collection).root(), &mut write),
         ValueType::Bloom => send_filter(&collection.into(), &mut write),
+        ValueType::Cuckoo => todo!(),
+        ValueType::CountMin => todo!(),
+        ValueType::TopK => todo!(),
+        ValueType::TDigest => todo!(),
+        ValueType::TimeSeries => todo!(),
+        ValueType::VectorSet => todo!(),
         ValueType::Stream => send_stream(collection, send),
         ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
             unreachable!("these types are cut without being decoded")

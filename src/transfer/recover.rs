@@ -76,7 +76,7 @@ fn survey(GroupCopy { group, directory, reached, flushed_at, image }: &GroupCopy
     for key in image.keys() {
         summary.key_count += 1;
         summary.version = summary.version.max(version_needed(&key));
-        summary.needs_modules |= matches!(key.value_type(), ValueType::Json | ValueType::Bloom);
+        summary.needs_modules |= key.value_type().is_of_module();
     }
     let (keys, slots, reached) = (keys(summary.key_count - before), image.slots(), reached.to_rfc3339());
     let mut text = format!("Group {group}: {keys} in slots {slots}, from {}, up to {reached}.\n", directory.display());

@@ -329,6 +329,11 @@ impl Declaration {
             | Category::Json
             | Category::Bloom
             | Category::Search
+            | Category::Cuckoo
+            | Category::CountMin
+            | Category::TopK
+            | Category::TDigest
+            | Category::TimeSeries
             | Category::Stream => false,
         };
         is_implied || (self.categories.contains(&category) && !matches!(self.run, Run::Container))

@@ -69,6 +69,13 @@ pub enum Group {
     Json,
     Bloom,
     Search,
+    Cuckoo,
+    CountMin,
+    TopK,
+    TDigest,
+    TimeSeries,
+    VectorSet,
+    Throttle,
 }
 
 /// One command's line of a `docs.txt`.
@@ -97,6 +104,13 @@ impl Group {
         Self::Geo,
         Self::Json,
         Self::Bloom,
+        Self::Cuckoo,
+        Self::CountMin,
+        Self::TopK,
+        Self::TDigest,
+        Self::TimeSeries,
+        Self::VectorSet,
+        Self::Throttle,
         Self::Search,
         Self::Pubsub,
         Self::Generic,
@@ -127,6 +141,13 @@ impl Group {
             Self::Json => "json",
             Self::Bloom => "bf",
             Self::Search => "search",
+            Self::Cuckoo => "cf",
+            Self::CountMin => "cms",
+            Self::TopK => "topk",
+            Self::TDigest => "tdigest",
+            Self::TimeSeries => "timeseries",
+            Self::VectorSet => "vector_set",
+            Self::Throttle => "throttle",
             Self::Transactions => "transactions",
         }
     }

@@ -51,6 +51,11 @@ pub enum Category {
     Json,
     Bloom,
     Search,
+    Cuckoo,
+    CountMin,
+    TopK,
+    TDigest,
+    TimeSeries,
 }
 
 /// Advice to cluster clients and proxies: <https://redis.io/docs/latest/develop/reference/command-tips/>.
@@ -132,6 +137,11 @@ impl Category {
         Self::Json,
         Self::Bloom,
         Self::Search,
+        Self::Cuckoo,
+        Self::CountMin,
+        Self::TopK,
+        Self::TDigest,
+        Self::TimeSeries,
     ];
 
     /// As `COMMAND` prints it, with the `@`.
@@ -161,6 +171,11 @@ impl Category {
             Self::Json => "@json",
             Self::Bloom => "@bloom",
             Self::Search => "@search",
+            Self::Cuckoo => "@cuckoo",
+            Self::CountMin => "@cms",
+            Self::TopK => "@topk",
+            Self::TDigest => "@tdigest",
+            Self::TimeSeries => "@timeseries",
         }
     }
 }

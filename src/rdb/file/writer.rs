@@ -97,7 +97,13 @@ pub fn version_needed(key: &ImageKey<'_>) -> Version {
         | ValueType::SortedSet
         | ValueType::Hash
         | ValueType::Json
-        | ValueType::Bloom => Version::REDIS_5_0,
+        | ValueType::Bloom
+        | ValueType::Cuckoo
+        | ValueType::CountMin
+        | ValueType::TopK
+        | ValueType::TDigest
+        | ValueType::TimeSeries
+        | ValueType::VectorSet => Version::REDIS_5_0,
     }
 }
 

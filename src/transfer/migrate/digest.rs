@@ -41,6 +41,12 @@ fn of_decoded(value: AnyValue) -> u64 {
             ValueType::Stream => of_stream(&collection.into()),
             ValueType::Json => of_json(Document::from(collection).root()),
             ValueType::Bloom => of_filter(&collection.into()),
+            ValueType::Cuckoo => todo!(),
+            ValueType::CountMin => todo!(),
+            ValueType::TopK => todo!(),
+            ValueType::TDigest => todo!(),
+            ValueType::TimeSeries => todo!(),
+            ValueType::VectorSet => todo!(),
             ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
                 unreachable!("these types are walked without being decoded")
             }

@@ -81,6 +81,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
         db.require_level(LATER_VERSIONS_LEVEL)?;
     }
+    if let Some(level) = rdb::payload_level(payload) {
+        db.require_level(level)?;
+    }
     let has_level_2_streams = db.require_level(3).is_err();
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
     let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || {

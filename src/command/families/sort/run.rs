@@ -98,9 +98,17 @@ impl Source {
             ValueType::List => Ok(Self::List(collection.into())),
             ValueType::Set => Ok(Self::Set(collection.into())),
             ValueType::SortedSet => Ok(Self::SortedSet(collection.into())),
-            ValueType::String | ValueType::Hash | ValueType::Stream | ValueType::Json | ValueType::Bloom => {
-                Err(WireError::WrongType)
-            }
+            ValueType::String
+            | ValueType::Hash
+            | ValueType::Stream
+            | ValueType::Json
+            | ValueType::Bloom
+            | ValueType::Cuckoo
+            | ValueType::CountMin
+            | ValueType::TopK
+            | ValueType::TDigest
+            | ValueType::TimeSeries
+            | ValueType::VectorSet => Err(WireError::WrongType),
         }
     }
 

@@ -1,0 +1,13 @@
+//! The types that Redis saves as values of modules. `items` has the framing, `value` tells the types apart, and each
+//! other file has one type's format.
+
+mod bloom;
+mod items;
+mod json;
+mod value;
+
+pub(super) use bloom::write_filter;
+pub(super) use json::{json_of, write_document};
+pub use value::is_module_payload;
+pub(crate) use value::payload_level;
+pub(super) use value::{is_readable, read, type_name};
