@@ -16,6 +16,8 @@ pub mod list;
 
 pub mod members;
 
+pub(crate) mod pages;
+
 pub mod set;
 
 pub mod stream;

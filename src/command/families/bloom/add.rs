@@ -7,7 +7,8 @@ use crate::command::errors::{BloomError, WireError};
 use crate::command::parse::{Argv, parse_double, parse_integer};
 use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::bloom::{BloomFilter, Growth, HASH_COUNT_MAX, PAGE_BYTES, Refusal};
+use crate::keyspace::types::bloom::{BloomFilter, Growth, HASH_COUNT_MAX, Refusal};
+use crate::keyspace::types::pages::STORED_PAGE_BYTES;
 use crate::protocol::Reply;
 
 commands! { [Bloom]
@@ -23,8 +24,6 @@ const CAPACITIES: RangeInclusive<u32> = 1..=1 << 30;
 const EXPANSIONS: RangeInclusive<u32> = 0..=32768;
 /// As in Redis, a higher rate is lowered to this.
 const ERROR_RATE_MAX: f64 = 0.25;
-/// A page with its number, in a leaf that may be a third empty.
-pub(super) const STORED_PAGE_BYTES: u64 = (PAGE_BYTES as u64 + 16) * 3 / 2;
 
 #[derive(Debug, Clone, Copy)]
 struct Dimensions {

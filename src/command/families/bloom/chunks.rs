@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
-use super::add::STORED_PAGE_BYTES;
 use crate::command::errors::{BloomError, WireError};
 use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::bloom::{BloomFilter, PAGE_BYTES};
+use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
 use crate::protocol::Reply;
 
 commands! { [Bloom]

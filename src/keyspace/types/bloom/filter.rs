@@ -1,4 +1,4 @@
-//! A Bloom filter's elements, all in part 0 and ordered by the big-endian u64 that they start with. Hot path.
+//! A Bloom filter's elements, all in part 0 and numbered as `pages.rs` describes. Hot path.
 //!
 //! ```text
 //! 0                            | layers u32 | options u32 | expansion u32      little-endian
@@ -18,13 +18,11 @@ use crate::keyspace::shape::ValueType;
 use crate::keyspace::storage::prefetch;
 use crate::keyspace::tree::Tree;
 use crate::keyspace::types::bloom::layer::{Hashes, LAYER_BYTES, Layer};
+use crate::keyspace::types::pages::{NUMBER_BYTES, PAGE_BYTES, SparseArray, figures, put_figures};
 
 /// The most bytes of all bitmaps together. A filter of this size can still be imported from a backup.
 pub const FILTER_BYTES_MAX: usize = 2_000_000_000;
 pub const LAYER_COUNT_MAX: usize = 1024;
-/// Eight pages fill a leaf.
-pub const PAGE_BYTES: usize = 496;
-const NUMBER_BYTES: usize = 8;
 
 /// Redis's option bits.
 const EXACT_SIZE: u32 = 1;
@@ -90,7 +88,7 @@ impl BloomFilter {
             return Err(Refusal::TooLarge);
         }
         self.put(0, [count as u32, growth.options, growth.expansion].map(u32::to_le_bytes).as_flattened());
-        self.put(count as u64, &layer.encode());
+        self.put(count, &layer.encode());
         Ok(())
     }
 
@@ -146,14 +144,14 @@ impl BloomFilter {
             return Ok(false);
         }
         layer.item_count += 1;
-        self.put(1 + index as u64, &layer.encode());
+        self.put(1 + index, &layer.encode());
         Ok(true)
     }
 
     /// The most pages that adding items can store in this filter.
     pub(crate) fn new_pages_max(&self, item_count: u64) -> u64 {
         let (index, layer) = self.layers().next_back().expect("the filter exists");
-        let stored_count = self.tree().len() - self.tree().lower_bound(&page_number(index, 0).to_be_bytes());
+        let stored_count = bitmap(index, &layer).stored_ranks(self.tree()).len();
         Self::pages_max(layer, self.growth(), stored_count as u64, item_count)
     }
 
@@ -180,20 +178,12 @@ impl BloomFilter {
 
     /// A range of the bytes of a layer's bitmap, in pieces.
     pub fn read_bitmap(&self, index: usize, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
-        split_at_pages(range)
-            .map(move |range| &self.page(index, range.start)[range.start % PAGE_BYTES..][..range.len()])
+        bitmap(index, &Layer::decode(self.figures(1 + index))).read(self.tree(), range)
     }
 
     /// Overwrites bytes of a layer's bitmap. They must lie within it.
     pub fn write_bitmap(&mut self, index: usize, offset: usize, bytes: &[u8]) {
-        let bitmap_bytes = Layer::decode(self.figures(1 + index)).bitmap_bytes();
-        for range in split_at_pages(offset..offset + bytes.len()) {
-            let (within, new) = (range.start % PAGE_BYTES, &bytes[range.start - offset..range.end - offset]);
-            let old = &self.page(index, range.start)[..PAGE_BYTES.min(bitmap_bytes - (range.start - within))];
-            if !old[within..].starts_with(new) {
-                self.put(page_number(index, range.start), &[&old[..within], new, &old[within + new.len()..]].concat());
-            }
-        }
+        bitmap(index, &Layer::decode(self.figures(1 + index))).write(self.0.part_mut(0), offset, bytes);
     }
 
     /// The first chunk of BF.SCANDUMP: the number of items as a little-endian u64, and then all figures.
@@ -220,20 +210,19 @@ impl BloomFilter {
     }
 
     fn has(&self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
-        layer.bits_of(hashes).all(|bit| {
-            let offset = (bit / 8) as usize;
-            self.page(index, offset)[offset % PAGE_BYTES] & 1 << (bit % 8) != 0
-        })
+        let bitmap = bitmap(index, layer);
+        layer.bits_of(hashes).all(|bit| bitmap.rest_of_page(self.tree(), (bit / 8) as usize)[0] & 1 << (bit % 8) != 0)
     }
 
     /// Sets an item's bits in a layer, and says whether any of them was clear.
     fn set_bits(&mut self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
+        let bitmap = bitmap(index, layer);
         let (mut stored, mut missing) = (SmallVec::<[_; 16]>::new(), Vec::new());
         // All bytes are located before any is read, so that the waits for memory overlap.
         for bit in layer.bits_of(hashes) {
             let (offset, mask) = ((bit / 8) as usize, 1_u8 << (bit % 8));
             let within = NUMBER_BYTES + offset % PAGE_BYTES;
-            match self.tree().locate_number(page_number(index, offset)) {
+            match self.tree().locate_number(bitmap.page_number(offset)) {
                 (path, Some(page)) => {
                     prefetch(&page[within], 0);
                     stored.push((&page[within], path, within, mask));
@@ -246,30 +235,19 @@ impl BloomFilter {
         for &(path, within, mask) in &clear {
             self.0.part_mut(0).overwrite_at(&path, |page| page[within] |= mask);
         }
-        // § New pages come last, because they invalidate the paths. Two bits may share a byte.
+        // § New pages come last, because they invalidate the paths.
         for &(offset, mask) in &missing {
-            let byte = self.page(index, offset)[offset % PAGE_BYTES];
-            self.write_bitmap(index, offset, &[byte | mask]);
+            bitmap.edit(self.0.part_mut(0), offset, |rest| rest[0] |= mask);
         }
         !(clear.is_empty() && missing.is_empty())
     }
 
-    /// The page that holds the byte at `offset` of a layer's bitmap.
-    fn page(&self, index: usize, offset: usize) -> &[u8] {
-        self.tree().locate_number(page_number(index, offset)).1.map_or(&[0; PAGE_BYTES], |page| &page[NUMBER_BYTES..])
+    fn figures(&self, number: usize) -> &[u8] {
+        figures(self.tree(), number)
     }
 
-    fn figures(&self, rank: usize) -> &[u8] {
-        &self.tree().get(rank).expect("the filter has this layer")[NUMBER_BYTES..]
-    }
-
-    /// Stores an element. An element never changes its length.
-    fn put(&mut self, number: u64, content: &[u8]) {
-        let tree = self.0.part_mut(0);
-        match tree.locate_number(number) {
-            (path, Some(_)) => tree.overwrite_at(&path, |element| element[NUMBER_BYTES..].copy_from_slice(content)),
-            (path, None) => tree.insert_at(&path, &[&number.to_be_bytes()[..], content].concat()),
-        }
+    fn put(&mut self, number: usize, content: &[u8]) {
+        put_figures(self.0.part_mut(0), number, content);
     }
 
     fn tree(&self) -> &Tree {
@@ -277,13 +255,8 @@ impl BloomFilter {
     }
 }
 
-fn page_number(index: usize, offset: usize) -> u64 {
-    (1 + index as u64) << 32 | (offset / PAGE_BYTES) as u64
-}
-
-fn split_at_pages(Range { start, end }: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-    let pages = start / PAGE_BYTES..end.div_ceil(PAGE_BYTES);
-    pages.map(move |page| start.max(page * PAGE_BYTES)..end.min((page + 1) * PAGE_BYTES))
+fn bitmap(index: usize, layer: &Layer) -> SparseArray {
+    SparseArray { index, bytes: layer.bitmap_bytes() }
 }
 
 impl From<Collection> for BloomFilter {

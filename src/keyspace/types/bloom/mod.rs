@@ -4,5 +4,5 @@
 mod filter;
 mod layer;
 
-pub use filter::{BloomFilter, FILTER_BYTES_MAX, Growth, LAYER_COUNT_MAX, PAGE_BYTES, Refusal};
+pub use filter::{BloomFilter, FILTER_BYTES_MAX, Growth, LAYER_COUNT_MAX, Refusal};
 pub use layer::{HASH_COUNT_MAX, Layer};
