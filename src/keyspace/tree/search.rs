@@ -93,7 +93,7 @@ impl Tree {
 
     /// `rank` may be the length.
     #[inline]
-    pub(super) fn path_to(&self, rank: usize) -> Path {
+    pub(in crate::keyspace) fn path_to(&self, rank: usize) -> Path {
         let (mut tree, mut path) = (self, Path { index: rank, ..Path::default() });
         while let Node::Inner(children) = &tree.node {
             let (child, start) = child_at(children, tree.len, path.index);

@@ -22,4 +22,6 @@ pub mod set;
 
 pub mod stream;
 
+pub(crate) mod time_series;
+
 pub mod zset;
