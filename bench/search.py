@@ -1,0 +1,67 @@
+"""Search on one core: vector queries beside faiss and usearch, a tag query beside HGETALL, and indexed HSETs.
+
+Prints the medians of interleaved rounds. README.md describes the method, and how to make the embeddings.
+"""
+
+import argparse
+import os
+import time
+
+from search_hashes import measure_tags, measure_writes
+from search_node import Timing, server
+from search_vectors import QUERY_COUNT, Graph, Vectors, measure_exact, measure_hnsw
+
+PARTS = ["tags", "writes", "exact", "hnsw"]
+COUNT_MIN = 100
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("embeddings", nargs="?", help="a .npy file with a row per sentence, for exact and hnsw")
+    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser.add_argument("--parts", default=",".join(PARTS), help="what to measure")
+    parser.add_argument("--vectors", type=int, default=100_000, help="in the index")
+    parser.add_argument("--m", type=int, default=16, help="of all three graphs")
+    parser.add_argument("--ef-construction", type=int, default=40, help="of all three graphs")
+    parser.add_argument("--replacements", type=int, default=5, help="of every vector; 0 leaves this out")
+    parser.add_argument("--hashes", type=int, default=1_000_000, help="under the tag query")
+    parser.add_argument("--writes", type=int, default=200_000, help="per slice; half with text, a quarter with vectors")
+    parser.add_argument("--storage", choices=["memory", "disk"], default="memory", help="of the node")
+    parser.add_argument("--rounds", type=int, default=5, help="of each comparison")
+    parser.add_argument("--seconds", type=float, default=1, help="the least length of a slice of queries")
+    parser.add_argument("--port", type=int, default=19600, help="the node also takes those 10 and 20 above")
+    given = parser.parse_args()
+    given.parts = given.parts.split(",")
+    if not set(given.parts) <= set(PARTS):
+        parser.error(f"the parts are {', '.join(PARTS)}")
+    if not given.embeddings and {"exact", "hnsw"} & set(given.parts):
+        parser.error("exact and hnsw need a file of embeddings")
+    if min(given.vectors, given.hashes, given.writes) < COUNT_MIN or given.rounds < 1:
+        parser.error(f"sizes must be at least {COUNT_MIN}, and --rounds at least 1")
+    if given.replacements < 0 or given.replacements == 1:
+        parser.error("--replacements must be 0 or at least 2, since the last one brings the first vectors back")
+    return given
+
+
+def main() -> None:
+    given, start = parse_options(), time.monotonic()
+    timing = Timing(given.rounds, given.seconds)
+    vectors = Vectors(given.embeddings, given.vectors) if given.embeddings else None
+    if vectors:
+        print(f"{given.vectors:,} vectors of {vectors.dimensions} dimensions, {len(vectors.real):,} of them real.")
+        print(f"{QUERY_COUNT:,} other real ones are the queries.\n")
+    for part in given.parts:
+        with server(os.path.abspath(given.kvorum), given.port, given.storage) as node:
+            if part == "tags":
+                measure_tags(node, timing, given.hashes)
+            elif part == "writes":
+                measure_writes(node, timing, given.writes)
+            elif vectors and part == "exact":
+                measure_exact(node, timing, vectors)
+            elif vectors:
+                measure_hnsw(node, timing, vectors, Graph(given.m, given.ef_construction), given.replacements)
+    print(f"The run took {time.monotonic() - start:.0f} s.")
+
+
+if __name__ == "__main__":
+    main()
