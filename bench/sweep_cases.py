@@ -196,6 +196,10 @@ FAMILIES = {
             BF.INSERT c{i} CAPACITY {end} ITEMS [{j}]
             RESTORE c{i} 0 PAYLOAD""",
     ),
+    "vector_set": Family(
+        "EVAL for~j={i}*1000,{i}*1000+999~do~redis.call('VADD',unpack(KEYS),'VALUES',2,j,500,j)~end 1 k",
+        small="VADD k VALUES 2 {r} 1 a{i} SETATTR VALUE; VSETATTR k {r} VALUE; VREM k {i}; VADD a{i} VALUES 1 1 e",
+    ),
     "hyperloglog": Family(
         "PFADD k [{j}]",
         small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}",

@@ -66,6 +66,11 @@ pub fn bloom(input: &[u8]) {
     assert!(added.iter().all(|item| filter.contains(item)));
 }
 
+/// A line is refused, or is a filter of VSIM that runs on any attributes.
+pub fn vector_filter(input: &[u8]) {
+    crate::command::check_vector_filter(input);
+}
+
 /// Bytes are refused, or read as the same commands of a followed Redis wherever they are cut or resumed.
 pub fn redis_stream(input: &[u8]) {
     crate::transfer::check_any_stream(input);

@@ -54,9 +54,9 @@ pub use errors::{
     StringError, TrackingError, TransactionError, WireError,
 };
 pub(crate) use families::JSON_PATH_BYTES_MAX;
-#[cfg(fuzzing)]
-pub(crate) use families::check_json;
 pub(crate) use families::hyperloglog_registers;
+#[cfg(fuzzing)]
+pub(crate) use families::{check_json, check_vector_filter};
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, can_be_measured, is_amplifying};

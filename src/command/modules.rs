@@ -4,7 +4,8 @@ use crate::command::spec::{Group, Row};
 use crate::protocol::Reply;
 
 /// Each module's name, and the group of its commands.
-pub const MODULES: [(&str, Group); 3] = [("ReJSON", Group::Json), ("bf", Group::Bloom), ("search", Group::Search)];
+pub const MODULES: [(&str, Group); 4] =
+    [("ReJSON", Group::Json), ("bf", Group::Bloom), ("search", Group::Search), ("vectorset", Group::VectorSet)];
 /// The release that the commands follow: 8.8.0.
 pub const MODULE_VERSION: i64 = 80800;
 

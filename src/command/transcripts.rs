@@ -146,6 +146,7 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         "geo",
         "json",
         "bloom",
+        "vector_sets",
         "conditions",
         "streams",
         "lists",
@@ -211,6 +212,11 @@ fn bitmap_commands_answer_as_redis_does() {
 #[test]
 fn sorted_sets_answer_as_redis_does() {
     check("sorted_sets");
+}
+
+#[test]
+fn vector_sets_answer_as_redis_does() {
+    check("vector_sets");
 }
 
 #[test]

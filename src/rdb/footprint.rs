@@ -12,6 +12,8 @@ use crate::rdb::read::{Element, flat_type, read_value, walk_value};
 const LZF_RATIO_MAX: u64 = 88;
 /// The most that a byte of a flat value takes once stored. The worst case is an intset of short integers.
 const STORED_PER_FLAT_BYTE: u64 = 24;
+/// The same for a vector set. The worst case is a short name and a short vector without links.
+const STORED_PER_VECTOR_SET_BYTE: u64 = 4;
 /// What an element takes beside its bytes.
 const ELEMENT_BYTES: u64 = 24;
 /// The most that a stream takes for each byte that `Input` counts.
@@ -82,6 +84,10 @@ impl Footprint {
                     let converted_bytes = if json.len() as u64 > bytes { 2 * json.len() as u64 } else { bytes };
                     let JsonFootprint { stored_bytes, parsing_bytes, .. } = JsonFootprint::of_text(&json);
                     Self { stored_bytes, working_bytes: parsing_bytes + buffer_bytes + converted_bytes }
+                }
+                // A name is stored twice, and copied for each of those.
+                None if modules::is_vector_set(body) => {
+                    Self { stored_bytes: bytes * STORED_PER_VECTOR_SET_BYTE, working_bytes: bytes + buffer_bytes }
                 }
                 None => Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes },
             });

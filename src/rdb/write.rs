@@ -7,6 +7,7 @@
 //! | a stream with entries that XNACK has released, or with idempotent producers | Redis 8.8 |
 //! | a hash with expiring fields | Redis 7.4 and later; Valkey has a type of its own that Redis does not read |
 //! | a JSON document, a Bloom filter | Redis 8, and other servers with the module |
+//! | a vector set | Redis 8 |
 //! | any other | Redis 7.0 and later, Valkey |
 
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::keyspace::types::stream::{ConsumerGroup, Idempotence, Stream, StreamE
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
-use crate::rdb::modules::{write_document, write_filter};
+use crate::rdb::modules::{write_document, write_filter, write_vector_set};
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
 
@@ -56,7 +57,7 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::TopK => todo!(),
             ValueType::TDigest => todo!(),
             ValueType::TimeSeries => todo!(),
-            ValueType::VectorSet => todo!(),
+            ValueType::VectorSet => write_vector_set(&collection.into(), key, output),
             ValueType::Stream => write_stream(&collection.into(), key, output),
         },
     }

@@ -7,6 +7,7 @@ use super::pieces::{PIECE_BYTES_MAX, send_document, send_filter};
 use crate::clock::Timestamp;
 use crate::keyspace::types::json::Document;
 use crate::keyspace::types::stream::{Figures, Stream, StreamId};
+use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Collection, ValueType};
 use crate::protocol::{IntegerText, double_text};
 use crate::rdb::Element;
@@ -103,7 +104,7 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
         ValueType::TopK => todo!(),
         ValueType::TDigest => todo!(),
         ValueType::TimeSeries => todo!(),
-        ValueType::VectorSet => todo!(),
+        ValueType::VectorSet => send_vector_set(&collection.into(), send),
         ValueType::Stream => send_stream(collection, send),
         ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
             unreachable!("these types are cut without being decoded")
@@ -125,6 +126,21 @@ fn send_stream<E>(collection: Collection, send: &mut Sink<'_, E>) -> Result<(), 
     let Figures { last_id, max_deleted_id, entries_added } = stream.figures();
     let figures = format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}");
     send(Piece::Write(b"XSETID", &figures.split(' ').map(str::as_bytes).collect::<Vec<_>>()))
+}
+
+/// Restores the set with only its first element, which brings the settings and the matrix along.
+fn send_vector_set<E>(set: &VectorSet, send: &mut Sink<'_, E>) -> Result<(), E> {
+    let vectors = set.vectors();
+    for (rank, (label, (_, vector))) in set.labels().zip(vectors.range(0..set.len())).enumerate() {
+        if rank == 0 {
+            let mut first = set.without_elements();
+            first.put(label.name, vector, Some(label.attributes));
+            send(Piece::Write(b"RESTORE", &[b"0", &payload_of(AnyValue::Collection(first.into()))]))?;
+        } else {
+            send(Piece::Write(b"VADD", &[b"STORED", vector.0, label.name, b"SETATTR", label.attributes]))?;
+        }
+    }
+    send(Piece::Measure(b"VCARD", set.len()))
 }
 
 impl Words {

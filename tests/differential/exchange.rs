@@ -106,6 +106,25 @@ const SAMPLES: &[Sample] = &[
         readers: &[Redis(8, 8)],
         ..Sample::new(RELEASES, "XREADGROUP GROUP g d CLAIM 1000000000 STREAMS k >", without_idle_times)
     },
+    Sample {
+        makers: &[Redis(8, 8)],
+        readers: &[Redis(8, 8)],
+        ..Sample::new(
+            &["VADD k REDUCE 2 VALUES 3 1 <-9..9> 0.1 a SETATTR $item ; 9x VADD k REDUCE 2 VALUES 3 <-9..9> 2 3 $item"],
+            "VEMB k a RAW",
+            exact,
+        )
+    },
+    // Redis walks the graph that Kvorum has made, and must reach every element.
+    Sample {
+        makers: &[Redis(8, 8)],
+        readers: &[Redis(8, 8)],
+        ..Sample::new(
+            &["200x VADD k VALUES 3 <-99..99> <-99..99> <-99..99> $numbered NOQUANT M 4"],
+            "VSIM k VALUES 3 1 2 3 COUNT 200",
+            unordered,
+        )
+    },
 ];
 
 #[test]

@@ -20,6 +20,7 @@ fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for group in Group::ALL {
         let title = group.text().replace("json", "JSON").replace("bf", "Bloom filters");
+        let title = title.replace("vector_set", "vector sets");
         let (first, rest) = title.split_at(1);
         page += &format!("\n## {}{rest}\n\n| command | what it does | since |\n|---|---|---|\n", first.to_uppercase());
         let is_listed = |row: &&Row| row.docs.group == *group && !matches!(row.run, Run::Container);

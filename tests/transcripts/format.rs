@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 18] = [
+pub const TRANSCRIPTS: [(&str, &str); 19] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -38,6 +38,7 @@ pub const TRANSCRIPTS: [(&str, &str); 18] = [
     ("geo", include_str!("geo.txt")),
     ("json", include_str!("json.txt")),
     ("bloom", include_str!("bloom.txt")),
+    ("vector_sets", include_str!("vector_sets.txt")),
     ("conditions", include_str!("conditions.txt")),
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),

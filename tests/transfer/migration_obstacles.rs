@@ -61,17 +61,17 @@ fn a_copy_that_fails_is_undone_but_a_whole_copy_is_kept() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
     let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
     let (node, words) = (&cluster.nodes[0], ["migrate", &url(&source)]);
-    say(redis, "SET k v;VADD vectors VALUES 2 0.5 1 a");
-    assert!(fail(&cluster, &words, "has the type vectorset").contains("is empty again"));
+    say(redis, "SET k v;ARINSERT sparse a");
+    assert!(fail(&cluster, &words, "has the type array").contains("is empty again"));
     succeed(&cluster, &["import", &url(&source), "--skip-unsupported"]);
     fail(&cluster, &words, "If they were cut over before");
     assert_eq!(say(&mut node.connect(), "GET k;FLUSHALL"), "v;OK");
 
-    say(redis, "DEL vectors");
-    assert!(succeed(&cluster, &words).contains("commands that Kvorum lacks: VADD."));
-    say(redis, "VADD vectors VALUES 2 0.5 1 a");
+    say(redis, "DEL sparse");
+    assert!(succeed(&cluster, &words).contains("commands that Kvorum lacks: ARINSERT."));
+    say(redis, "ARINSERT sparse a");
     await_info(node, "master_link_state:stopped");
-    assert!(fail(&cluster, &words, "vectorset").contains("before `kvorum import`, send REPLICAOF NO ONE"));
+    assert!(fail(&cluster, &words, "array").contains("before `kvorum import`, send REPLICAOF NO ONE"));
     assert_eq!(node.ask(&["GET", "k"]).text(), "v");
 }
 

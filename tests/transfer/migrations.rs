@@ -94,13 +94,12 @@ fn every_primary_of_a_redis_cluster_is_copied_unless_slots_are_moving() {
     let expected = (0..50).map(|number| (format!("key{number}"), number.to_string()));
     expected.clone().for_each(|(key, value)| assert_eq!(client.call(&["SET", &key, &value]).unwrap().text(), "OK"));
     client.call(&["ARINSERT", "sparse", "x", "12", "1.5", "a longer element"]).unwrap();
-    client.call(&["VADD", "vectors", "VALUES", "2", "0.5", "1", "a"]).unwrap();
 
     let (url, id) = (format!("redis://127.0.0.1:{}", first.port()), ask(&mut first.connect(), "CLUSTER MYID").text());
     ask(&mut second.connect(), &format!("CLUSTER SETSLOT 9000 MIGRATING {id}"));
     fail(&cluster, &["import", &url], "moving slots");
     ask(&mut second.connect(), "CLUSTER SETSLOT 9000 STABLE");
-    let named = "  1 key of the type array, such as \"sparse\"\n  1 key of the type vectorset, such as \"vectors\"\n";
+    let named = "  1 key of the type array, such as \"sparse\"\n";
     fail(&cluster, &["import", &url], named);
     let said = succeed(&cluster, &["import", &url, "--skip-unsupported"]);
     assert!(said.starts_with("Imported 50 keys and 1 function library.") && said.contains(named), "{said}");

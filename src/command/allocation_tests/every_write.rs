@@ -187,6 +187,11 @@ fn writes_of_bloom_filters_stay_within_their_bounds() {
 }
 
 #[test]
+fn writes_of_vector_sets_stay_within_their_bounds() {
+    check_all("vector_set");
+}
+
+#[test]
 fn writes_of_documents_stay_within_their_bounds() {
     check_all("json");
 }

@@ -24,6 +24,7 @@ pub const VALUES: &[(&str, &[&str])] = &[
         &["*30000(XADD @x 1#-1 f v ;)", "XGROUP CREATE @x g 0", "XREADGROUP GROUP g c COUNT 20000 STREAMS @x >"],
     ),
     ("bloom", &["BF.RESERVE @b 0.01 300 EXPANSION 32768", "BF.MADD @b *290(i#)", "BF.RESERVE @tiny 1e-200 100000"]),
+    ("vector_set", &["*20(VADD @v VALUES 1 1 #~40000 ;)", "VADD @v VALUES 1 2 long SETATTR ~2500000"]),
     (
         "json",
         &[
@@ -184,6 +185,18 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "BF.INSERT @new CAPACITY 1 EXPANSION 1 ITEMS *100(j#)",
             "BF.LOADCHUNK @tiny 3000001 ~3000000",
             "BF.MADD @tiny *20(j#) ; RESTORE @new 0 <@tiny>",
+        ],
+    ),
+    (
+        "vector_set",
+        &[
+            "VADD @v|@new VALUES 1 3 long|~2000000 SETATTR x|~2000000",
+            "VADD @v VALUES 1 3 long",
+            "VADD @new FP32 1111*65535(1111) e NOQUANT|Q8|BIN",
+            "VADD @new REDUCE 8 VALUES 65536 *65536(1) e NOQUANT",
+            "VSETATTR @v long x|~2000000",
+            "VREM @v long|~2000000",
+            "RESTORE @new 0 <@v>",
         ],
     ),
     (

@@ -172,6 +172,8 @@ pub enum WireError {
     #[error(transparent)]
     Bloom(#[from] BloomError),
     #[error(transparent)]
+    VectorSet(#[from] super::VectorSetError),
+    #[error(transparent)]
     Index(#[from] IndexError),
     #[error(transparent)]
     Pubsub(#[from] PubsubError),

@@ -20,6 +20,7 @@ mod stream;
 mod string;
 mod tracking;
 mod transaction;
+mod vector_set;
 mod zset;
 
 pub use acl::{AclError, Denial, DenialReason};
@@ -42,4 +43,5 @@ pub use stream::StreamError;
 pub use string::StringError;
 pub use tracking::TrackingError;
 pub use transaction::{EvalError, TransactionError};
+pub use vector_set::VectorSetError;
 pub use zset::SortedSetError;

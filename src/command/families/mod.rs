@@ -15,6 +15,7 @@ mod set;
 mod sort;
 mod stream;
 mod string;
+mod vector_set;
 mod zset;
 
 use crate::command::spec::{Applier, Duration, Family, OpCode};
@@ -30,6 +31,8 @@ pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
+#[cfg(fuzzing)]
+pub(crate) use vector_set::check_vector_filter;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,
@@ -43,6 +46,7 @@ pub const FAMILIES: &[Family] = &[
     geo::FAMILY,
     json::FAMILY,
     bloom::FAMILY,
+    vector_set::FAMILY,
     generic::FAMILY,
     sort::FAMILY,
     dump::FAMILY,

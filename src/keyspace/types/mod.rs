@@ -24,4 +24,6 @@ pub mod stream;
 
 pub(crate) mod time_series;
 
+pub(crate) mod vector_set;
+
 pub mod zset;

@@ -5,9 +5,12 @@ mod bloom;
 mod items;
 mod json;
 mod value;
+mod vector_links;
+mod vector_set;
 
 pub(super) use bloom::write_filter;
 pub(super) use json::{json_of, write_document};
 pub use value::is_module_payload;
 pub(crate) use value::payload_level;
 pub(super) use value::{is_readable, read, type_name};
+pub(super) use vector_set::{is_vector_set, write_vector_set};

@@ -6,6 +6,7 @@ use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
 use crate::rdb::modules::items::{END, string};
+use crate::rdb::modules::vector_set;
 use crate::rdb::modules::{bloom, json};
 
 type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
@@ -17,6 +18,9 @@ const FORMATS: &[(u64, ValueType, ReadFn)] = &[
         Ok(json::document_of(&cbor::to_json(&string(input)?)?, hasher)?.into())
     }),
     (bloom::BLOOM, ValueType::Bloom, |input, hasher| Ok(bloom::read_filter(input, hasher)?.into())),
+    (vector_set::VECTOR_SET, ValueType::VectorSet, |input, hasher| {
+        Ok(vector_set::read_vector_set(input, hasher)?.into())
+    }),
 ];
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 

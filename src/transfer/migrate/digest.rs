@@ -7,6 +7,7 @@ use crate::command::hyperloglog_registers;
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::json::{Document, Kind, Node, Number};
 use crate::keyspace::types::stream::{Stream, StreamId};
+use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Value, ValueType};
 use crate::rdb::Element;
 use crate::rdb::file::{FileReader, Record, Version, dumped_key, file_head};
@@ -46,7 +47,7 @@ fn of_decoded(value: AnyValue) -> u64 {
             ValueType::TopK => todo!(),
             ValueType::TDigest => todo!(),
             ValueType::TimeSeries => todo!(),
-            ValueType::VectorSet => todo!(),
+            ValueType::VectorSet => of_vector_set(&collection.into()),
             ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
                 unreachable!("these types are walked without being decoded")
             }
@@ -92,6 +93,16 @@ fn of_stream(stream: &Stream) -> u64 {
         }
     }
     sum
+}
+
+/// Takes only the signs of the components, because Redis rounds the last bit otherwise on some processors.
+fn of_vector_set(set: &VectorSet) -> u64 {
+    let (settings, vectors) = (set.settings(), set.vectors());
+    let elements = set.labels().zip(vectors.range(0..set.len())).map(|(label, (_, vector))| {
+        let signs: Vec<bool> = settings.values(vector).into_iter().map(|value| value > 0.0).collect();
+        hash((label.name, label.attributes, signs))
+    });
+    elements.fold(hash(settings), u64::wrapping_add)
 }
 
 fn hash(value: impl Hash) -> u64 {

@@ -16,6 +16,7 @@ mod set;
 mod sort;
 mod stream;
 mod string;
+mod vector_set;
 mod zset;
 
 pub use self::redis_8_stream::{without_idle_times, without_unused_fields};
@@ -37,6 +38,7 @@ pub const FAMILIES: &[Family] = &[
     stream::FAMILY,
     sort::FAMILY,
     string::FAMILY,
+    vector_set::FAMILY,
     zset::FAMILY,
 ];
 

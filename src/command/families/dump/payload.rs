@@ -8,6 +8,7 @@ use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, commands, reply_or_error};
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::list::List;
+use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::rdb::{self, DumpError, Footprint, Input, Version, check_trailer, stated_version, with_trailer};
@@ -24,6 +25,8 @@ const LATER_VERSIONS_LEVEL: u16 = 3;
 /// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
 const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
+/// Linking a vector into a graph compares it with about this many others.
+const LINKING_WORK_PER_BYTE: usize = 1024;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
 /// A longer payload is walked only off the worker.
@@ -143,6 +146,11 @@ impl Options {
 
 /// A Bloom filter's payload also holds the pages that are not stored.
 fn dumped_bytes(entry: Entry<'_>) -> usize {
+    if let Some(set) = entry.collection().filter(|set| set.value_type() == ValueType::VectorSet).map(VectorSet::from) {
+        // Its payload also holds a graph, which has to be made, and the matrix of its projection.
+        return entry.memory_bytes() * set.len().min(LINKING_WORK_PER_BYTE)
+            + set.settings().weight_count() * size_of::<f32>();
+    }
     let filter = (entry.value_type() == ValueType::Bloom).then(|| entry.collection()).flatten();
     filter.map_or(entry.memory_bytes(), |filter| BloomFilter::from(filter).bitmap_bytes())
 }

@@ -1,0 +1,18 @@
+//! Vector set commands. They use op codes 580 to 589.
+
+mod filter;
+mod input;
+mod nearest;
+mod read;
+mod similar;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use crate::command::spec::Family;
+
+#[cfg(fuzzing)]
+pub(crate) use filter::check_vector_filter;
+
+pub const FAMILY: Family =
+    Family { docs: include_str!("docs.txt"), blocks: &[write::commands, similar::commands, read::commands] };

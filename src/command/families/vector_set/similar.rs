@@ -1,0 +1,151 @@
+//! VSIM and VLINKS: the reads by distance. Hot path.
+
+use super::filter::Filter;
+use super::input::{EFFORTS, parse_values, project, projection_bytes, within};
+use super::nearest::Query;
+use super::read::reply_attributes;
+use crate::command::errors::{VectorSetError, WireError};
+use crate::command::parse::{Argv, parse_double};
+use crate::command::spec::{Db, commands, reply_element};
+use crate::keyspace::types::vector_set::{StoredVector, VectorSet};
+use crate::protocol::{Protocol, Reply};
+
+commands! { []
+    "vsim"   -4 [Readonly]      key(1, Read) read(vsim);
+    "vlinks" -3 [Readonly Fast] key(1, Read) read(vlinks);
+}
+
+const COUNT_DEFAULT: usize = 10;
+const DISTANCE_MAX: f32 = 2.0;
+/// Parsing a byte of a request takes about as long as copying this many.
+const WORK_PER_ARGUMENT_BYTE: usize = 8;
+/// The most work that a filter may need for all elements of a set.
+const FILTER_WORK_BYTES_MAX: usize = 1 << 38;
+
+#[derive(Debug)]
+struct Options<'a> {
+    with_scores: bool,
+    with_attributes: bool,
+    count: usize,
+    distance_max: f32,
+    filter: Option<Filter<'a>>,
+}
+
+fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key = args.word()?;
+    let Some(set) = db.get::<VectorSet>(key)? else {
+        reply.array(0);
+        return Ok(());
+    };
+    let argument_bytes = args.clone().map(<[u8]>::len).sum::<usize>() * WORK_PER_ARGUMENT_BYTE;
+    db.work(set.vectors().work_bytes() + projection_bytes(set.settings()) + argument_bytes)?;
+    let (vector, options) = (parse_vector(&mut args, &set)?, Options::parse(args)?);
+    let Options { with_scores, with_attributes, count, distance_max, .. } = options;
+    if let Some(filter) = &options.filter {
+        let bytes = Some(filter.work_bytes(&set)).filter(|bytes| *bytes <= FILTER_WORK_BYTES_MAX);
+        db.work(bytes.ok_or(VectorSetError::FilterWork)?)?;
+    }
+    let query = Query { vector: StoredVector(&vector), count, distance_max, filter: options.filter.as_ref() };
+    let hits = query.scan(&set);
+    let extra_count = usize::from(with_scores) + usize::from(with_attributes);
+    let is_map = extra_count > 0 && reply.protocol() == Protocol::Resp3;
+    if is_map {
+        reply.map(hits.len())
+    } else {
+        reply.array(hits.len() * (1 + extra_count))
+    }
+    for hit in hits {
+        let label = set.label(hit.number);
+        reply_element(label.name, db, reply)?;
+        if is_map && extra_count > 1 {
+            reply.array(extra_count);
+        }
+        if with_scores {
+            reply.double(1.0 - f64::from(hit.distance) / 2.0);
+        }
+        if with_attributes {
+            reply_attributes(label.attributes, db, reply)?;
+        }
+    }
+    Ok(())
+}
+
+/// Redis shows its graph. No graph is part of a set here, so this shows the links that an ideal layer 0 would have.
+fn vlinks(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, name, option) = (args.word()?, args.word()?, args.keyword());
+    if !args.is_empty() || option.is_some_and(|option| option.as_bytes() != b"withscores") {
+        return Err(WireError::WrongArity("VLINKS"));
+    }
+    let Some((number, set)) = db.get::<VectorSet>(key)?.and_then(|set| Some((set.number_of(name)?, set))) else {
+        reply.null();
+        return Ok(());
+    };
+    let (vectors, link_count) = (set.vectors(), 2 * set.settings().m);
+    db.work(vectors.work_bytes())?;
+    let vector = vectors.get(number).expect("every element has a vector");
+    let query = Query { vector, count: link_count + 1, distance_max: DISTANCE_MAX, filter: None };
+    let mut hits = query.scan(&set);
+    hits.retain(|hit| hit.number != number);
+    hits.truncate(link_count);
+    reply.array(1);
+    if option.is_some() {
+        reply.map(hits.len())
+    } else {
+        reply.array(hits.len())
+    }
+    for hit in hits {
+        reply_element(set.label(hit.number).name, db, reply)?;
+        if option.is_some() {
+            reply.double((1.0 - hit.distance / 2.0).into());
+        }
+    }
+    Ok(())
+}
+
+/// Parses `ELE element` or a vector, and returns it in the set's stored form. As in Redis, a vector that has the set's
+/// own dimensions is not projected.
+fn parse_vector(args: &mut Argv<'_>, set: &VectorSet) -> Result<Vec<u8>, WireError> {
+    let settings = set.settings();
+    if args.clone().word()?.eq_ignore_ascii_case(b"ele") {
+        let number = args.nth(1).and_then(|name| set.number_of(name)).ok_or(VectorSetError::NoElement)?;
+        return Ok(settings.quantize(settings.values(set.vectors().get(number).expect("every element has a vector"))));
+    }
+    let vector = settings.quantize(match parse_values(args)? {
+        values if values.len() == settings.dimensions => values,
+        values if settings.input_dimensions > 0 => project(&values, settings, &set.projection())?,
+        values => return Err(VectorSetError::Dimensions { got: values.len(), expected: settings.dimensions }.into()),
+    });
+    if StoredVector(&vector).norm().is_nan() { Err(VectorSetError::NotFinite.into()) } else { Ok(vector) }
+}
+
+impl<'a> Options<'a> {
+    fn parse(mut args: Argv<'a>) -> Result<Self, WireError> {
+        let mut options = Self {
+            with_scores: false,
+            with_attributes: false,
+            count: COUNT_DEFAULT,
+            distance_max: DISTANCE_MAX,
+            filter: None,
+        };
+        let number = |word, range, name| within(word, range).ok_or(VectorSetError::Invalid(name));
+        while let Some(keyword) = args.keyword() {
+            match (keyword.as_bytes(), args.len()) {
+                (b"withscores", _) => options.with_scores = true,
+                (b"withattribs", _) => options.with_attributes = true,
+                (b"count", 1..) => options.count = number(args.word()?, 1..=usize::MAX, "COUNT")?,
+                (b"epsilon", 1..) => {
+                    let epsilon = parse_double(args.word()?).filter(|epsilon| *epsilon > 0.0);
+                    options.distance_max = 2.0 * epsilon.ok_or(VectorSetError::Invalid("EPSILON"))? as f32;
+                }
+                (b"filter", 1..) => options.filter = Some(Filter::parse(args.word()?)?),
+                (b"ef", 1..) => _ = number(args.word()?, EFFORTS, "EF")?,
+                (b"truth", _) => (),
+                // Redis gives up on a filter after this much effort. Here a search goes on until it has its results.
+                (b"filter-ef", 1..) => _ = number(args.word()?, 1..=usize::MAX, "FILTER-EF")?,
+                (b"nothread", _) => (),
+                _ => return Err(VectorSetError::Syntax.into()),
+            }
+        }
+        Ok(options)
+    }
+}
