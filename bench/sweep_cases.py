@@ -200,6 +200,17 @@ FAMILIES = {
         "EVAL for~j={i}*1000,{i}*1000+999~do~redis.call('VADD',unpack(KEYS),'VALUES',2,j,500,j)~end 1 k",
         small="VADD k VALUES 2 {r} 1 a{i} SETATTR VALUE; VSETATTR k {r} VALUE; VREM k {i}; VADD a{i} VALUES 1 1 e",
     ),
+    "series": Family(
+        "TS.ADD k 0 0 DUPLICATE_POLICY last; TS.MADD [k {j} {r}.25]",
+        small="""
+            TS.ADD k * {i}; TS.ADD k {r} 1 ON_DUPLICATE sum; TS.INCRBY a 1; TS.DECRBY a{i} 1; TS.DEL k {r} {r}
+            TS.CREATE a{i} LABELS n {i}; TS.ALTER a{i} RETENTION 9 LABELS n VALUE
+            TS.CREATE {{k}}{i}; TS.CREATERULE k {{k}}{i} AGGREGATION avg 9; TS.INCRBY k 1; TS.DELETERULE k {{k}}{i}""",
+        bulk="""
+            TS.MADD [k {r} {j}]
+            TS.CREATE {{k}}d; TS.CREATERULE k {{k}}d AGGREGATION sum 1; TS.MADD [k 1{j}0000000 {r}]; DEL {{k}}d""",
+        amplifying="RESTORE c{i} 0 PAYLOAD",
+    ),
     "hyperloglog": Family(
         "PFADD k [{j}]",
         small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}",

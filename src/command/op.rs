@@ -116,12 +116,18 @@ pub(crate) fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
     // § Such ops could put a large value under a key that is small now.
     let brings_values = |op: Outline<'_>| {
         let code = op.header.code;
-        is_amplifying(op) || table::moves_values(code) || code.is_group_wide() || op.concerns_all_keys()
+        (is_amplifying(op) && !adds_samples(op))
+            || table::moves_values(code)
+            || code.is_group_wide()
+            || op.concerns_all_keys()
     };
     if bytes < usize::MAX || batch.len() > MEASURED_BATCH_BYTES_MAX || Outline::all(batch).any(brings_values) {
         return bytes;
     }
     let by_keys = |op: Outline<'_>| {
+        if adds_samples(op) {
+            return sample_bytes(op, keyspace);
+        }
         let stored_bytes = op.possible_keys().map(|key| keyspace.stored_bytes(key, op.header.database)).sum::<usize>();
         let has_all_keys = op.body.len() <= SHORT_BODY_BYTES_MAX;
         if has_all_keys { (stored_bytes + batch.len()).saturating_mul(WORK_PER_STORED_BYTE) } else { usize::MAX }
@@ -138,7 +144,7 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
         Some(Extent::Request) | None => (),
     }
     Some(match table::applier(op.header.code) {
-        Some(Applier::Logged { duration: Duration::Long, .. }) => return None,
+        Some(Applier::Logged { duration: Duration::Long | Duration::BySeries, .. }) => return None,
         Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if op.words().nth(count).is_some() => {
             return None;
         }
@@ -153,6 +159,17 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
         }
         Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
     })
+}
+
+fn adds_samples(op: Outline<'_>) -> bool {
+    matches!(table::applier(op.header.code), Some(Applier::Logged { duration: Duration::BySeries, .. }))
+}
+
+fn sample_bytes(op: Outline<'_>, keyspace: &Keyspace) -> usize {
+    let name = table::row_of(op.header.code).map_or("", |row| row.name);
+    let word_count = if op.body.len() > SHORT_BODY_BYTES_MAX { op.words().count() } else { 0 };
+    let stored = |key: &[u8]| keyspace.stored_series(key, op.header.database);
+    families::revision_bytes(name, op.words(), stored).saturating_add(word_count * WORD_WORK_BYTES)
 }
 
 /// A field may pass for one of these options, which costs only speed.

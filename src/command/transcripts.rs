@@ -210,6 +210,11 @@ fn bitmap_commands_answer_as_redis_does() {
 }
 
 #[test]
+fn time_series_commands_answer_as_redis_does() {
+    check("time_series");
+}
+
+#[test]
 fn sorted_sets_answer_as_redis_does() {
     check("sorted_sets");
 }

@@ -40,7 +40,8 @@ macro_rules! events {
 
 events! {
     Generic: Del "del", Expire "expire", Persist "persist", RenameFrom "rename_from", RenameTo "rename_to",
-        MoveFrom "move_from", MoveTo "move_to", CopyTo "copy_to", Restore "restore";
+        MoveFrom "move_from", MoveTo "move_to", CopyTo "copy_to", Restore "restore",
+        TsIncrby "ts.incrby", TsDecrby "ts.decrby";
     String: Set "set", Setrange "setrange", Append "append", Incrby "incrby", Incrbyfloat "incrbyfloat",
         Setbit "setbit", Pfadd "pfadd";
     List: Lpush "lpush", Rpush "rpush", Lpop "lpop", Rpop "rpop", Linsert "linsert", Lset "lset", Lrem "lrem",
@@ -61,6 +62,9 @@ events! {
         JsonNumpowby "json.numpowby", JsonToggle "json.toggle", JsonStrappend "json.strappend",
         JsonArrappend "json.arrappend", JsonArrinsert "json.arrinsert", JsonArrpop "json.arrpop",
         JsonArrtrim "json.arrtrim";
+    Module: TsCreate "ts.create", TsAlter "ts.alter", TsAdd "ts.add", TsAddDest "ts.add:dest", TsDel "ts.del",
+        TsCreateruleSrc "ts.createrule:src", TsCreateruleDest "ts.createrule:dest",
+        TsDeleteruleSrc "ts.deleterule:src", TsDeleteruleDest "ts.deleterule:dest";
     Expired: Expired "expired";
     Evicted: Evicted "evicted";
     New: New "new";

@@ -15,6 +15,7 @@ use crate::keyspace::storage::{Bucket, Context, TableRef};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{HashSecret, SlotState, Time};
 use crate::keyspace::transfer::Restored;
+use crate::keyspace::types::time_series::TimeSeries;
 use crate::slot::{KeySlot, Slot};
 
 /// Each key with the number of the last entry that has loaded it.
@@ -88,6 +89,14 @@ impl Scratch {
         })?;
         keys.insert(Key::from_slice(key), self.entry);
         Ok(())
+    }
+
+    /// Makes available the keys that a loaded time series is linked to. § A command on the series may read and change
+    /// them without naming them.
+    pub(crate) fn load_linked(&mut self, source: &Keyspace, key: &[u8], database: u8) -> Result<(), NotOwned> {
+        let Some(series) = self.keyspace.stored_series(key, database) else { return Ok(()) };
+        let mut linked = series.linked_keys().filter(|other| TimeSeries::can_link(key, other));
+        linked.try_for_each(|other| self.load(source, other))
     }
 
     /// Makes all keys of a key slot available. Sub-tables are shared with the source, so this does not visit keys.

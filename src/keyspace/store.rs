@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use parking_lot::RwLock;
 
 use crate::clock::Timestamp;
+use crate::keyspace::entry::Entry;
 use crate::keyspace::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
 use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
+use crate::keyspace::types::time_series::TimeSeries;
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 
 /// Keys whose memory is fetched together: about as many fetches as a core has under way.
@@ -335,6 +337,13 @@ impl Keyspace {
             bucket.find(bucket.hash(key), key).map_or(0, |index| bucket.record(index).memory_bytes())
         });
         found.unwrap_or(0)
+    }
+
+    /// A clone of the key's time series, due or not.
+    pub(crate) fn stored_series(&self, key: &[u8], database: u8) -> Option<TimeSeries> {
+        self.read_owned(KeySlot::of_key(key), database, |bucket| {
+            TimeSeries::of_entry(Entry::new(bucket.record(bucket.find(bucket.hash(key), key).ok()?), bucket))
+        })?
     }
 
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {

@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 19] = [
+pub const TRANSCRIPTS: [(&str, &str); 20] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -39,6 +39,7 @@ pub const TRANSCRIPTS: [(&str, &str); 19] = [
     ("json", include_str!("json.txt")),
     ("bloom", include_str!("bloom.txt")),
     ("vector_sets", include_str!("vector_sets.txt")),
+    ("time_series", include_str!("time_series.txt")),
     ("conditions", include_str!("conditions.txt")),
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),

@@ -192,6 +192,11 @@ fn writes_of_vector_sets_stay_within_their_bounds() {
 }
 
 #[test]
+fn writes_of_time_series_stay_within_their_bounds() {
+    check_all("series");
+}
+
+#[test]
 fn writes_of_documents_stay_within_their_bounds() {
     check_all("json");
 }

@@ -26,6 +26,14 @@ pub const VALUES: &[(&str, &[&str])] = &[
     ("bloom", &["BF.RESERVE @b 0.01 300 EXPANSION 32768", "BF.MADD @b *290(i#)", "BF.RESERVE @tiny 1e-200 100000"]),
     ("vector_set", &["*20(VADD @v VALUES 1 1 #~40000 ;)", "VADD @v VALUES 1 2 long SETATTR ~2500000"]),
     (
+        "series",
+        &[
+            "TS.CREATE @t ; TS.MADD *2000(@t 1#000 #.123456789#)",
+            "TS.CREATE @r ; *64(TS.CREATE @#x~1000 ; TS.CREATERULE @r @#x~1000 AGGREGATION twa 2 ;)",
+            "TS.MADD @r 1 1 @r 3 0.1234567891 @r 5 1",
+        ],
+    ),
+    (
         "json",
         &[
             "JSON.SET @a $ [*20000(0,)0]",
@@ -197,6 +205,21 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "VSETATTR @v long x|~2000000",
             "VREM @v long|~2000000",
             "RESTORE @new 0 <@v>",
+        ],
+    ),
+    (
+        "series",
+        &[
+            "TS.CREATE|TS.ALTER @t|@new|@~1500000 LABELS *1000(l# ~1000)",
+            "TS.ADD @t|@r|@new 2|1555001 1 LABELS l ~1000000",
+            "TS.INCRBY|TS.DECRBY @t|@r|@~1500000 1",
+            "*100(TS.ADD @r 1#000 #.123456789# ;)",
+            "TS.MADD *200(@r 1#000 #.123456789#)",
+            "TS.CREATE @new ; *64(TS.CREATE @d# ; TS.CREATERULE @new @d# AGGREGATION sum 2 ;) \
+             TS.MADD *1000(@new 1#000 #.123456789#)",
+            "TS.DEL @t|@r 2 1555001|+",
+            "TS.DELETERULE @r @1x~1000",
+            "RENAME|COPY @r @~1000",
         ],
     ),
     (

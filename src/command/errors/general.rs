@@ -7,7 +7,8 @@ use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
     BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, IndexError, JsonError,
-    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TransactionError,
+    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TimeSeriesError,
+    TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::rdb::DumpError;
@@ -175,6 +176,8 @@ pub enum WireError {
     VectorSet(#[from] super::VectorSetError),
     #[error(transparent)]
     Index(#[from] IndexError),
+    #[error(transparent)]
+    TimeSeries(#[from] TimeSeriesError),
     #[error(transparent)]
     Pubsub(#[from] PubsubError),
     #[error(transparent)]

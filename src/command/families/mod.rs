@@ -15,6 +15,7 @@ mod set;
 mod sort;
 mod stream;
 mod string;
+mod time_series;
 mod vector_set;
 mod zset;
 
@@ -31,6 +32,7 @@ pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
+pub(super) use time_series::revision_bytes;
 #[cfg(fuzzing)]
 pub(crate) use vector_set::check_vector_filter;
 
@@ -47,6 +49,7 @@ pub const FAMILIES: &[Family] = &[
     json::FAMILY,
     bloom::FAMILY,
     vector_set::FAMILY,
+    time_series::FAMILY,
     generic::FAMILY,
     sort::FAMILY,
     dump::FAMILY,

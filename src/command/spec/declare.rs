@@ -23,6 +23,7 @@
 //! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
 //! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
 //! | `trim_write(code, function)` | the same, for XADD, whose work depends on how it trims |
+//! | `series_write(code, function)` | the same, for adding samples, whose work depends on their times and on rules |
 //! | `by_request(n, m)`, `by_strings()`, `by_element()`, `by_keys(function)` | bounds a write's memory; see `peak.rs` |
 //! | `runs(n, function)` | beside `write`: applies consecutive ops with one key and `n` more words; see `op_run.rs` |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
@@ -138,6 +139,9 @@ macro_rules! clause {
     };
     ($line:ident $name:literal trim_write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, ByTrim))
+    };
+    ($line:ident $name:literal series_write($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, BySeries))
     };
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)

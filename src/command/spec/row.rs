@@ -76,6 +76,8 @@ pub enum Duration {
     ByPath,
     /// Long if it trims a stream with DELREF or ACKED, which look at each pending entry.
     ByTrim,
+    /// Long if it changes an old sample of a time series whose rules have large buckets.
+    BySeries,
 }
 
 /// What applies the ops of one code.
@@ -120,6 +122,11 @@ impl Run {
 impl Row {
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
+    }
+
+    /// Whether the command may use keys that a time series among its keys is linked to by a compaction rule.
+    pub(crate) fn follows_links(&self) -> bool {
+        self.categories.contains(&Category::TimeSeries) || matches!(self.name, "rename" | "renamenx")
     }
 
     pub fn is_container(&self) -> bool {

@@ -298,6 +298,11 @@ impl<'a> Evaluation<'a> {
         self.check_not_blocked(|| keys().map(KeySlot::of_key))?;
         if target.row.check_reach.is_some() {
             self.load_reach(target, args)?;
+        } else if target.row.follows_links() {
+            for key in keys() {
+                self.scratch.load(self.source, key)?;
+                self.scratch.load_linked(self.source, key, database)?;
+            }
         } else if target.code().is_none() && !keys().any(|key| self.scratch.holds(key)) {
             // No evaluated write has changed these keys, so they need no copy.
             return self.read(Keys::Applied, target, args, (database, marking), reply);

@@ -1,4 +1,4 @@
-//! One group's part of MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
+//! One group's part of MGET, JSON.MGET, MSET, TS.MADD, DEL, UNLINK, EXISTS or TOUCH.
 //!
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
 //! atomic.
@@ -27,6 +27,8 @@ pub enum Merge {
     Values,
     /// The same, for a command whose last word is a path, which every part gets.
     ValuesAtPath,
+    /// An array with an integer or an error for each sample.
+    Samples,
     Sum,
     Ok,
 }
@@ -67,6 +69,7 @@ impl Merge {
             "mget" => Some(Self::Values),
             "json.mget" => Some(Self::ValuesAtPath),
             "del" | "unlink" | "exists" | "touch" => Some(Self::Sum),
+            "ts.madd" => Some(Self::Samples),
             "mset" => Some(Self::Ok),
             _ => None,
         }
@@ -77,6 +80,7 @@ impl Merge {
         match self {
             Self::Values | Self::ValuesAtPath | Self::Sum => 1,
             Self::Ok => 2,
+            Self::Samples => 3,
         }
     }
 
@@ -84,7 +88,7 @@ impl Merge {
     pub(crate) fn level(self) -> u16 {
         match self {
             Self::Values | Self::Sum | Self::Ok => 1,
-            Self::ValuesAtPath => 4,
+            Self::ValuesAtPath | Self::Samples => 4,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
+use crate::command::families::time_series::{relink_renamed, unlink};
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{
     Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
@@ -66,7 +67,7 @@ fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     if source == destination && options.database == db.database() {
         return Err(WireError::SameObject);
     }
-    let copied = db.entry(source).inspect(Entry::note_shared).map(Moved::of);
+    let copied = db.entry(source).map(Moved::copy_of);
     db.select(options.database);
     let copied = copied.filter(|_| options.replaces || db.entry(destination).is_none());
     reply.integer(i64::from(copied.is_some()));
@@ -160,7 +161,7 @@ fn plan_copy(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(
 
 fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let (source, destination, replaces) = (op.bytes()?, op.bytes()?, op.u8()? != 0);
-    let copied = apply.read(source, reply).inspect(Entry::note_shared).map(Moved::of);
+    let copied = apply.read(source, reply).map(Moved::copy_of);
     let copied = copied.filter(|_| replaces || apply.bucket.live(destination, apply.stamp).is_none());
     reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {
@@ -190,6 +191,14 @@ impl Moved {
         Self { value: entry.any_value(), expire_at: entry.expire_at() }
     }
 
+    /// A copy of a time series takes no part in compaction rules.
+    fn copy_of(entry: Entry<'_>) -> Self {
+        entry.note_shared();
+        let mut copied = Self::of(entry);
+        unlink(&mut copied.value);
+        copied
+    }
+
     fn insert(self, key: &[u8], apply: &mut Apply<'_>) {
         // As in Redis the key counts as new even if it replaces another.
         if apply.bucket.live(key, apply.stamp).is_some() {
@@ -202,14 +211,17 @@ impl Moved {
         db.recreate(key, self.value, self.expire_at.map_or(Expiry::Never, Expiry::At));
     }
 
-    fn rename_within(self, source: &[u8], destination: &[u8], apply: &mut Apply<'_>) {
+    fn rename_within(mut self, source: &[u8], destination: &[u8], apply: &mut Apply<'_>) {
+        relink_renamed(&mut self.value, (source, destination), apply);
         apply.bucket.remove(source, apply.stamp);
         self.insert(destination, apply);
         apply.bucket.notify(Event::RenameFrom, source);
         apply.bucket.notify(Event::RenameTo, destination);
     }
 
-    fn rename(self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) {
+    /// The keys are in different key slots, which a compaction rule cannot span.
+    fn rename(mut self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) {
+        unlink(&mut self.value);
         db.remove(source);
         self.store(destination, db);
         db.notify(Event::RenameFrom, source);

@@ -13,6 +13,7 @@
 use bytes::{Buf, BufMut};
 
 use crate::keyspace::collection::{Collection, CollectionType};
+use crate::keyspace::entry::Entry;
 use crate::keyspace::shape::ValueType;
 use crate::keyspace::tree::Tree;
 use crate::keyspace::types::time_series::rules::{RULE_BYTES, Rule};
@@ -112,6 +113,11 @@ impl TimeSeries {
         key != other
             && key.len().max(other.len()) <= LINKED_KEY_BYTES_MAX
             && KeySlot::of_key(key) == KeySlot::of_key(other)
+    }
+
+    /// A clone of the entry's value, if that is a series.
+    pub(crate) fn of_entry(entry: Entry<'_>) -> Option<Self> {
+        (entry.value_type() == Self::TYPE).then(|| entry.collection().map(Self)).flatten()
     }
 
     pub(crate) fn exists(&self) -> bool {

@@ -1,5 +1,5 @@
-//! MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one
-//! merged reply.
+//! MGET, JSON.MGET, MSET, TS.MADD, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group,
+//! and one merged reply.
 
 use bytes::Bytes;
 
@@ -41,13 +41,14 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     } else {
         write_slots(context.shared, context.session, (row, args), slots, words).await?
     };
+    let keys = || command::keys_of(row, args).collect::<Vec<_>>();
     match merge {
         Merge::Ok => context.reply.ok(),
         // The parts have happened, so an error would be untrue.
         Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
+        Merge::Samples => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
         Merge::Values | Merge::ValuesAtPath => {
-            let keys: Vec<_> = command::keys_of(row, args).collect();
-            merge_values(&keys, &parts, context.reply).map_err(WriteError::Refused)?;
+            merge_values(&keys(), &parts, context.reply).map_err(WriteError::Refused)?;
         }
     }
     Ok(())
@@ -75,11 +76,11 @@ fn merge_values(keys: &[&[u8]], parts: &[Covered<Bytes>], reply: &mut Reply) -> 
     Ok(())
 }
 
-/// The bulk string or null at the start of `bytes`, in RESP2 or RESP3.
+/// The bulk string, null, integer or error at the start of `bytes`, in RESP2 or RESP3.
 fn first_value(bytes: &[u8]) -> Option<&[u8]> {
     let header = &bytes[..line_length(bytes)?];
     match header {
-        b"$-1\r\n" | b"_\r\n" => Some(header),
+        b"$-1\r\n" | b"_\r\n" | [b':' | b'-', ..] => Some(header),
         _ => {
             let length = usize::try_from(parse_integer(header.strip_prefix(b"$")?.trim_ascii_end())?).ok()?;
             bytes.get(..header.len() + length + 2)
@@ -111,11 +112,12 @@ mod tests {
         let resp2 = merged("*1\r\n$3\r\n\r\n$\r\n", "*2\r\n$-1\r\n$0\r\n\r\n");
         assert_eq!(resp2.unwrap(), "*3\r\n$-1\r\n$3\r\n\r\n$\r\n$0\r\n\r\n");
         assert_eq!(merged("*1\r\n_\r\n", "*2\r\n$1\r\na\r\n_\r\n").unwrap(), "*3\r\n$1\r\na\r\n_\r\n_\r\n");
+        assert_eq!(merged("*1\r\n:2\r\n", "*2\r\n:1\r\n-ERR a\r\n").unwrap(), "*3\r\n:1\r\n:2\r\n-ERR a\r\n");
     }
 
     #[test]
     fn a_part_that_is_too_short_is_an_error() {
-        for short in ["", "*1\r\n", "*1\r\n$5\r\nab", "*1\r\n:1\r\n"] {
+        for short in ["", "*1\r\n", "*1\r\n$5\r\nab", "*1\r\n:1"] {
             assert_eq!(merged(short, "*2\r\n_\r\n_\r\n"), Err(WireError::Misunderstood), "{short:?}");
         }
     }

@@ -1,0 +1,145 @@
+//! Adding and deleting samples. Hot path.
+
+use super::cost::{deletion_bytes, madd_peak};
+use super::links::{deliver, prune};
+use super::options::{Options, as_module_error, parse_times, sample_time, sample_value};
+use crate::command::errors::{TimeSeriesError, WireError};
+use crate::command::parse::{Argv, parse_double};
+use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
+use crate::keyspace::types::time_series::{Added, DuplicatePolicy, Refusal, Sample, TimeSeries};
+use crate::protocol::Reply;
+
+// Six times the request is enough for a sample in each of `RULE_COUNT_MAX` destinations.
+commands! { [TimeSeries]
+    "ts.add"    -4 [Write DenyOom] key(1, Edit) series_write(562, ts_add) by_request(6, 2);
+    "ts.madd"   -4 [Write DenyOom] keys(1, -1, 3, Edit) series_write(563, ts_madd) by_keys(madd_peak);
+    "ts.incrby" -3 [Write DenyOom] key(1, Update) series_write(564, ts_incrby) by_request(6, 2);
+    "ts.decrby" -3 [Write DenyOom] key(1, Update) series_write(565, ts_decrby) by_request(6, 2);
+    "ts.del"     4 [Write]         key(1, Edit) long_write(566, ts_del) by_request(6, 0);
+}
+
+fn ts_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, sample) = (args.word()?, parse_sample(&mut args, db)?);
+    let options = Options::new(args, "ts.add", db)?;
+    let policy = options.policy("on_duplicate")?;
+    reply.integer(add(key, sample, policy, |series| options.apply(series), db)?);
+    Ok(())
+}
+
+/// Each sample succeeds or fails by itself.
+fn ts_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    if !args.len().is_multiple_of(3) {
+        return Err(WireError::WrongArity("ts.madd"));
+    }
+    reply.array(args.len() / 3);
+    while let Some(key) = args.next() {
+        let refuse = |_: &mut TimeSeries| Err(TimeSeriesError::NotASeries.into());
+        match parse_sample(&mut args, db).and_then(|sample| add(key, sample, None, refuse, db)) {
+            Ok(time_ms) => reply.integer(time_ms),
+            Err(error) => error.reply(reply),
+        }
+    }
+    Ok(())
+}
+
+fn ts_incrby(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    increment(args, ("ts.incrby", Event::TsIncrby, 1.0), db).map(|time_ms| reply.integer(time_ms))
+}
+
+fn ts_decrby(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    increment(args, ("ts.decrby", Event::TsDecrby, -1.0), db).map(|time_ms| reply.integer(time_ms))
+}
+
+fn ts_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, times) = (args.word()?, parse_times(args.word()?, args.word()?)?);
+    prune(key, db)?;
+    let delete = |series: &mut TimeSeries| {
+        // Such a bucket would be aggregated anew from only a part of its samples.
+        let retained_from_ms = series.retained_from_ms();
+        if series.rules().any(|(_, rule)| rule.buckets.around(*times.start()).start < retained_from_ms) {
+            return Err(TimeSeriesError::DeletionPastRetention.into());
+        }
+        Ok(series.delete(times.clone()))
+    };
+    let (count, compactions) = db.update_long(key, |series| deletion_bytes(series, &times), delete)?;
+    deliver(key, compactions, db);
+    db.notify_if(count > 0, Event::TsDel, key);
+    reply.integer(count.cast_signed());
+    Ok(())
+}
+
+/// Takes two words.
+#[inline]
+fn parse_sample(args: &mut Argv<'_>, db: &DbMut<'_, '_>) -> Result<Sample, WireError> {
+    let (time, value) = (args.word()?, sample_value(args.word()?)?);
+    Ok(Sample { time_ms: sample_time(time, db)?, value })
+}
+
+#[inline]
+fn add(
+    key: &[u8],
+    sample: Sample,
+    policy: Option<DuplicatePolicy>,
+    create: impl FnOnce(&mut TimeSeries) -> Result<(), WireError>,
+    db: &mut DbMut<'_, '_>,
+) -> Result<i64, WireError> {
+    let change = |series: &mut TimeSeries| {
+        if !series.exists() {
+            create(series)?;
+        }
+        series.add(sample, policy).map_err(refused)
+    };
+    match db.update_long(key, |series: &TimeSeries| series.revision_bytes(sample.time_ms), change) {
+        Ok(added) => Ok(finish(key, sample.time_ms, added, Event::TsAdd, db)),
+        Err(WireError::WrongType) => Err(TimeSeriesError::NotASeries.into()),
+        Err(error) => Err(error),
+    }
+}
+
+fn increment(
+    mut args: Argv<'_>,
+    (command, event, sign): (&'static str, Event, f64),
+    db: &mut DbMut<'_, '_>,
+) -> Result<i64, WireError> {
+    let key = args.word()?;
+    let amount = parse_double(args.word()?).ok_or(TimeSeriesError::Invalid("increase/decrease value"))?;
+    let options = Options::new(args, command, db)?;
+    let time = options.behind("timestamp").map_or(&b"*"[..], |mut words| words.next().unwrap_or_default());
+    let time_ms = sample_time(time, db)?;
+    let change = |series: &mut TimeSeries| {
+        if !series.exists() {
+            options.apply(series)?;
+        }
+        let last = series.last().unwrap_or(Sample { time_ms: 0, value: 0.0 });
+        if time_ms < last.time_ms {
+            return Err(TimeSeriesError::IncrementInPast.into());
+        }
+        if last.value.is_nan() {
+            return Err(TimeSeriesError::IncrementOfNan.into());
+        }
+        series.add(Sample { time_ms, value: last.value + sign * amount }, Some(DuplicatePolicy::Last)).map_err(refused)
+    };
+    let added = db.update_long(key, |series: &TimeSeries| series.revision_bytes(time_ms), change);
+    Ok(finish(key, time_ms, added.map_err(as_module_error)?, event, db))
+}
+
+/// Returns the time to answer with.
+#[inline]
+fn finish(key: &[u8], time_ms: u64, added: Added, event: Event, db: &mut DbMut<'_, '_>) -> i64 {
+    match added {
+        Added::Ignored(last_ms) => last_ms.cast_signed(),
+        Added::Stored(compactions) => {
+            deliver(key, compactions, db);
+            db.notify(event, key);
+            time_ms.cast_signed()
+        }
+    }
+}
+
+fn refused(refusal: Refusal) -> WireError {
+    match refusal {
+        Refusal::PastRetention => TimeSeriesError::PastRetention.into(),
+        Refusal::Duplicate => TimeSeriesError::Duplicate.into(),
+    }
+}

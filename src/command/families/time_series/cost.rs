@@ -1,0 +1,65 @@
+//! The memory and the time that writes of samples may take. Both depend on the rules of the series.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::options::parse_time;
+use crate::command::parse::Argv;
+use crate::command::spec::{Peak, Size, Sizing};
+use crate::keyspace::types::time_series::{RULE_COUNT_MAX, SAMPLE_BYTES_MAX, TimeSeries};
+
+/// A sample with its share of a run's head, in a leaf that may be half empty.
+const STORED_SAMPLE_BYTES: u64 = 2 * (SAMPLE_BYTES_MAX as u64 + 4);
+/// One sample can split a full leaf, or make the first one.
+const SPLIT_BYTES: u64 = 4096;
+/// Changing a sample decodes and encodes its run, which takes about as long as copying this many bytes.
+const REWRITE_BYTES: usize = 32 << 10;
+
+/// The work that an op of TS.ADD, TS.MADD, TS.INCRBY or TS.DECRBY has with samples that are not the newest, in bytes
+/// copied. It is an estimate by the series as they are now, which `stored` looks up.
+pub(crate) fn revision_bytes<'a>(
+    command: &str,
+    mut words: impl Iterator<Item = &'a [u8]>,
+    stored: impl Fn(&[u8]) -> Option<TimeSeries>,
+) -> usize {
+    let mut bytes = 0_usize;
+    while let (Some(key), Some(time)) = (words.next(), words.next()) {
+        if let Some(series) = stored(key)
+            && let Some(last) = series.last()
+        {
+            let time_ms = parse_time(time).filter(|_| matches!(command, "ts.add" | "ts.madd")).unwrap_or(last.time_ms);
+            let rewrite_count = if time_ms < last.time_ms { 1 + series.rule_count() } else { 0 };
+            bytes = bytes.saturating_add(series.revision_bytes(time_ms)).saturating_add(rewrite_count * REWRITE_BYTES);
+        }
+        if command != "ts.madd" {
+            break;
+        }
+        words.next();
+    }
+    bytes
+}
+
+/// The buckets at both ends are aggregated anew. Of the samples between them, only the heads of the runs are read.
+pub(super) fn deletion_bytes(series: &TimeSeries, times: &RangeInclusive<u64>) -> usize {
+    let end_ms = series.last().map_or(0, |last| last.time_ms.saturating_sub(1).min(*times.end()));
+    let edges = series.revision_bytes(*times.start()).saturating_add(series.revision_bytes(end_ms));
+    edges.saturating_add(series.work_bytes(times.clone()) / 64)
+}
+
+/// Each sample may close a bucket of each rule of its series.
+pub(super) fn madd_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let (mut counts, mut peak) = (BTreeMap::<&[u8], u64>::new(), Peak::default());
+    args.step_by(3).for_each(|key| *counts.entry(key).or_default() += 1);
+    for (key, count) in counts {
+        let series = sizing.collection::<TimeSeries>(key);
+        let rule_count = series.as_ref().map_or(0, TimeSeries::rule_count);
+        let rule_count = if sizing.noted(key).is_replaced { RULE_COUNT_MAX } else { rule_count };
+        let (added, series_count) = (Size { bytes: count * STORED_SAMPLE_BYTES, len: 0 }, 1 + rule_count as u64);
+        sizing.grow(key, added);
+        series.iter().flat_map(TimeSeries::rules).for_each(|(destination, _)| sizing.grow(destination, added));
+        // A split that happens is paid for by the samples before it, so it does not count as growth.
+        let kept_bytes = series_count * (added.bytes + SPLIT_BYTES);
+        peak = peak.then(Peak { kept_bytes, ..Peak::keeping(series_count * added.bytes) });
+    }
+    Some(peak)
+}

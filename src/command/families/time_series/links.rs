@@ -1,0 +1,186 @@
+//! Compaction rules as links between two keys: making and removing them, writing to destinations, and what RENAME and
+//! COPY do to them.
+//!
+//! § Either half of a link can be stale, because deleting a key leaves the other key alone. A half counts only if
+//! [`TimeSeries::can_link`] holds and the other key names this one back. Writes drop the stale halves that they meet.
+
+use super::options::{as_module_error, parse_time};
+use super::query::parse_aggregation;
+use crate::command::errors::{TimeSeriesError, WireError};
+use crate::command::parse::Argv;
+use crate::command::spec::{Apply, DbMut, Peak, Size, Sizing, commands};
+use crate::keyspace::types::time_series::{
+    Buckets, Compaction, LINKED_KEY_BYTES_MAX, RULE_COUNT_MAX, Rule, TimeSeries,
+};
+use crate::keyspace::{AnyValue, Event, ValueType};
+use crate::protocol::Reply;
+
+commands! { [TimeSeries]
+    "ts.createrule" -6 [Write Fast] keys(1, 2, 1, Edit) long_write(567, ts_createrule) by_keys(createrule_peak);
+    "ts.deleterule"  3 [Write Fast] keys(1, 2, 1, Edit) write(568, ts_deleterule) by_request(0, 0);
+}
+
+/// A rule and a source with the longest keys.
+const LINK_BYTES_MAX: u64 = 4 * LINKED_KEY_BYTES_MAX as u64;
+
+/// Applies to the destinations what a write of the source `key` has left for them.
+#[inline]
+pub(super) fn deliver(key: &[u8], compactions: Vec<(Box<[u8]>, Compaction)>, db: &mut DbMut<'_, '_>) {
+    for (destination, compaction) in compactions {
+        let event = if matches!(compaction, Compaction::Closed(_)) { Event::TsAddDest } else { Event::Silent };
+        let receive = |series: &mut TimeSeries| {
+            Ok((series.exists() && series.source() == Some(key)).then(|| series.receive(compaction)))
+        };
+        if TimeSeries::can_link(key, &destination) && db.update(&destination, receive) == Ok(Some(())) {
+            db.notify(event, &destination);
+        } else {
+            edit(key, db, |series| series.remove_rule(&destination));
+        }
+    }
+}
+
+/// The series under `key` without its stale links. `stored` looks up another key of the same key slot.
+pub(super) fn without_stale_links(
+    key: &[u8],
+    series: &TimeSeries,
+    mut stored: impl FnMut(&[u8]) -> Option<TimeSeries>,
+) -> TimeSeries {
+    let mut linked = |other: &[u8]| TimeSeries::can_link(key, other).then(|| stored(other)).flatten();
+    let mut pruned = series.clone();
+    if series.source().is_some_and(|source| linked(source).is_none_or(|source| source.rule_for(key).is_none())) {
+        pruned.set_source(None);
+    }
+    for (destination, _) in series.rules() {
+        if linked(destination).is_none_or(|destination| destination.source() != Some(key)) {
+            pruned.remove_rule(destination);
+        }
+    }
+    pruned
+}
+
+/// Drops the stale links of a series that must exist.
+pub(super) fn prune(key: &[u8], db: &mut DbMut<'_, '_>) -> Result<TimeSeries, WireError> {
+    let series = db.get::<TimeSeries>(key).map_err(as_module_error)?.ok_or(TimeSeriesError::NotFound)?;
+    let pruned = without_stale_links(key, &series, |other| db.get(other).ok().flatten());
+    if pruned.linked_keys().count() < series.linked_keys().count() {
+        edit(key, db, |series| *series = pruned.clone());
+    }
+    Ok(pruned)
+}
+
+/// Drops the links of a series that is copied, or renamed into another key slot. Other values stay as they are.
+pub(in crate::command::families) fn unlink(value: &mut AnyValue) {
+    if let AnyValue::Collection(collection) = value
+        && collection.value_type() == ValueType::TimeSeries
+    {
+        let mut series = TimeSeries::from(collection.clone());
+        series.unlink();
+        *collection = series.into();
+    }
+}
+
+/// Moves the links of a series that is about to be renamed within its key slot. A link to the key that it replaces is
+/// dropped. Other values stay as they are.
+pub(in crate::command::families) fn relink_renamed(
+    value: &mut AnyValue,
+    (old_key, new_key): (&[u8], &[u8]),
+    apply: &mut Apply<'_>,
+) {
+    let AnyValue::Collection(collection) = value else { return };
+    if collection.value_type() != ValueType::TimeSeries {
+        return;
+    }
+    let series = without_stale_links(old_key, &collection.clone().into(), |other| {
+        apply
+            .bucket
+            .live(other, apply.stamp)
+            .filter(|_| TimeSeries::can_link(new_key, other))
+            .and_then(TimeSeries::of_entry)
+    });
+    for other in series.linked_keys() {
+        let updated = apply.bucket.update_collection(other, apply.stamp, ValueType::TimeSeries, &mut |collection| {
+            let mut linked = TimeSeries::from(collection);
+            if series.source() == Some(other) {
+                linked.redirect_rule(old_key, new_key);
+            } else {
+                linked.set_source(Some(new_key));
+            }
+            linked.into()
+        });
+        assert!(updated.is_ok(), "a link that is not stale leads to a series");
+        apply.bucket.notify(Event::Silent, other);
+    }
+    *collection = series.into();
+}
+
+fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source_key, destination_key) = (args.word()?, args.word()?);
+    let rule = parse_rule(args)?;
+    if source_key == destination_key {
+        return Err(TimeSeriesError::RuleToItself.into());
+    }
+    let source = prune(source_key, db)?;
+    if source.source().is_some() {
+        return Err(TimeSeriesError::Linked { key: "source", link: "source" }.into());
+    }
+    let destination = prune(destination_key, db)?;
+    let refusal = if destination.rule_count() > 0 {
+        TimeSeriesError::Linked { key: "destination", link: "dst" }
+    } else if destination.source().is_some() {
+        TimeSeriesError::Linked { key: "destination", link: "src" }
+    } else if source.rule_count() >= RULE_COUNT_MAX {
+        TimeSeriesError::Limit { what: "rules for one source", max: RULE_COUNT_MAX }
+    } else if source_key.len().max(destination_key.len()) > LINKED_KEY_BYTES_MAX {
+        TimeSeriesError::Limit { what: "bytes in the key of a rule", max: LINKED_KEY_BYTES_MAX }
+    } else if !TimeSeries::can_link(source_key, destination_key) {
+        TimeSeriesError::RuleAcrossSlots
+    } else {
+        drop((source, destination));
+        edit(source_key, db, |series| series.push_rule(destination_key, rule));
+        edit(destination_key, db, |series| series.set_source(Some(source_key)));
+        db.notify(Event::TsCreateruleSrc, source_key);
+        db.notify(Event::TsCreateruleDest, destination_key);
+        reply.ok();
+        return Ok(());
+    };
+    Err(refusal.into())
+}
+
+fn ts_deleterule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source_key, destination_key) = (args.word()?, args.word()?);
+    prune(source_key, db)?.rule_for(destination_key).ok_or(TimeSeriesError::NoRule)?;
+    edit(source_key, db, |series| series.remove_rule(destination_key));
+    edit(destination_key, db, |series| series.set_source(None));
+    db.notify(Event::TsDeleteruleSrc, source_key);
+    db.notify(Event::TsDeleteruleDest, destination_key);
+    reply.ok();
+    Ok(())
+}
+
+fn parse_rule(mut args: Argv<'_>) -> Result<Rule, WireError> {
+    if args.len() > 4 || !args.word()?.eq_ignore_ascii_case(b"aggregation") {
+        return Err(WireError::WrongArity("ts.createrule"));
+    }
+    let (aggregators, duration_ms) = parse_aggregation(&mut args)?;
+    let alignment_ms = args.next().map_or(Some(0), parse_time).ok_or(TimeSeriesError::Unparsable("alignTimestamp"))?;
+    let [aggregator] = aggregators[..] else { return Err(TimeSeriesError::SeveralAggregators.into()) };
+    Ok(Rule { aggregator, buckets: Buckets { duration_ms, alignment_ms }, open: None })
+}
+
+/// The source counts as replaced, because the bounds of later writes depend on its number of rules.
+fn createrule_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    let link = Size { bytes: LINK_BYTES_MAX, len: 1 };
+    sizing.replace(args.next()?, link);
+    sizing.grow(args.next()?, link);
+    Some(Peak::keeping(LINK_BYTES_MAX))
+}
+
+/// Changes the links of a series that the op has just found.
+fn edit(key: &[u8], db: &mut DbMut<'_, '_>, change: impl FnOnce(&mut TimeSeries)) {
+    let changed = db.update(key, |series| {
+        change(series);
+        Ok(())
+    });
+    changed.expect("the key holds a series");
+    db.notify(Event::Silent, key);
+}

@@ -1,0 +1,21 @@
+//! Time series commands. They use op codes 560 to 579.
+
+mod add;
+mod aggregation;
+mod cost;
+mod create;
+mod links;
+mod options;
+mod query;
+mod read;
+mod replies;
+
+use crate::command::spec::Family;
+
+pub(crate) use cost::revision_bytes;
+pub(super) use links::{relink_renamed, unlink};
+
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[create::commands, add::commands, links::commands, read::commands],
+};
