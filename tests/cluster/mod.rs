@@ -89,6 +89,7 @@ mod slowness;
 mod stale_names;
 mod status_page;
 mod stored_data;
+mod time_series;
 pub mod tls;
 mod tools;
 mod tracking;
