@@ -38,6 +38,7 @@ FAMILIES = {
             SET k{r} VALUE; SETNX a{i} VALUE; SETEX b{i} 9999 VALUE; PSETEX c{i} 9999999 VALUE; GETSET k{i} VALUE
             INCR k{r}; DECR k{r}; INCRBY k{r} 7; DECRBY k{r} 7; INCRBYFLOAT f{r} 0.5
             INCREX k{r} UBOUND 9999 SATURATE EX 9999; SET a{i} VALUE IFNE x; DELEX k{i} IFDNE 0000000000000000
+            CL.THROTTLE a{r} 5 1 9999
             GETEX k{r} EX 9999; EXPIRE k{r} 9999; PEXPIRE k{r} 9999999; PERSIST k{r}
             EXPIREAT k{r} 9999999999; PEXPIREAT k{r} 9999999999999; GETDEL k{r}; DELIFEQ k{i} {i}
             RENAME k{i} a{i}; RENAMENX a{i} b{i}; COPY b{i} c{i}; MOVE b{i} 1; DEL c{i}; UNLINK c{i}
@@ -172,6 +173,18 @@ FAMILIES = {
             GEOSEARCHSTORE c{i} k FROMLONLAT 1 1 BYRADIUS 999 km
             GEOSEARCHSTORE c{i} k BYPOLYGON 3 0 0 9 0 0 9
             GEORADIUS k 1 1 999 km STORE c{i}; GEORADIUSBYMEMBER k place:1 999 km STOREDIST d{i}""",
+    ),
+    "top-k": Family(
+        "EVAL redis.pcall('TOPK.RESERVE',KEYS[1],1000,{n},3,0.9) 1 k; TOPK.ADD k [{j}]",
+        small="TOPK.ADD k a{i}; TOPK.INCRBY k {r} 100; TOPK.RESERVE a{i} 10",
+        bulk="TOPK.INCRBY k [a{j} 100000]",
+        amplifying="TOPK.RESERVE c{i} 1000 {n} 3 0.9; RESTORE d{i} 0 PAYLOAD",
+    ),
+    "t-digest": Family(
+        "EVAL redis.pcall('TDIGEST.CREATE',KEYS[1],'COMPRESSION',100000) 1 k; TDIGEST.ADD k [{r}]",
+        small="TDIGEST.ADD k {r}; TDIGEST.CREATE a{i}; TDIGEST.RESET a{i}",
+        bulk="TDIGEST.ADD k [{r}]",
+        amplifying="TDIGEST.MERGE c{i} 2 k k; RESTORE d{i} 0 PAYLOAD",
     ),
     "json": Family(
         'JSON.SET k $ {{"a":[],"o":{{}}}} NX; JSON.ARRAPPEND k $.a [{{{{"n":{j},"on":true,"s":"text"}}}}]',

@@ -3,7 +3,9 @@
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{SET_IF, SET_IF_EQUAL, bitfield_offsets, reserved_bytes, restored_bytes_min};
+use crate::command::families::{
+    SET_IF, SET_IF_EQUAL, bitfield_offsets, reserved_bytes, restored_bytes_min, top_k_bytes,
+};
 use crate::command::outline::Outline;
 use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Flag, OpCode, Row};
@@ -69,6 +71,7 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
         "setrange" if args.get(3).is_some_and(|value| !value.is_empty()) => offset(),
         "setbit" => offset() / 8,
         "bitfield" => bitfield_offsets(args).into_iter().max().unwrap_or(0) as u64,
+        "topk.reserve" => top_k_bytes(Argv::of_words(args.behind(2))).unwrap_or(0) as u64,
         "restore" => restored_bytes_min(&args[3]).saturating_sub(args[3].len() as u64),
         "bf.reserve" | "bf.insert" | "bf.loadchunk" => {
             reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64

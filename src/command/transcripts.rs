@@ -148,6 +148,9 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         "bloom",
         "vector_sets",
         "conditions",
+        "top_k",
+        "t_digest",
+        "throttle",
         "streams",
         "lists",
         "sort",
@@ -242,6 +245,17 @@ fn restore_answers_as_redis_does() {
 #[test]
 fn stream_commands_answer_as_redis_does() {
     check("streams");
+}
+
+#[test]
+fn top_k_sketches_and_t_digests_answer_as_redis_does() {
+    check("top_k");
+    check("t_digest");
+}
+
+#[test]
+fn the_rate_limiter_follows_the_stamp_to_the_nanosecond() {
+    check("throttle");
 }
 
 #[test]

@@ -89,6 +89,10 @@ impl Footprint {
                 None if modules::is_vector_set(body) => {
                     Self { stored_bytes: bytes * STORED_PER_VECTOR_SET_BYTE, working_bytes: bytes + buffer_bytes }
                 }
+                // An item is copied once more on its way into the sketch.
+                None if modules::is_top_k(body) => {
+                    Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes + bytes }
+                }
                 None => Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes },
             });
         }

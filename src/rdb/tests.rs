@@ -19,6 +19,24 @@ const RECORDED: &[(&str, &str)] = &[
     ("a large hash with an expiry", "1800409452a30300000300c3094046017878e03900017878c001000161c001010162c002"),
     ("Valkey's hash with an expiry", "16020161c001ffffffffffffffff0162c00200409452a3030000"),
     (
+        "RedisBloom 8.8's top-k",
+        "07814e8a4af9360f100002030204020204cdccccccccccec3f05c3234040010000e00500042f508a7e01e005126000038507d4cb4017\
+         401f00026011400001000005c32d4048010000e00d00042f508a7e03201a08b0d4da644c7f000002200b4000038507d4cb401700b8a0\
+         1700014014200005010005047465610005046375700000",
+    ),
+    (
+        "RedisBloom 8.8's t-digest",
+        "07814c3212f9360f10000400000000000000400400000000000000000400000000000020400216020402000201040000000000002240\
+         040000000000000000040000000000000000040000000000000c40040000000000001c4004000000000000204004000000000000f03f\
+         04000000000000184004000000000000f03f04000000000000f03f00",
+    ),
+    (
+        "RedisBloom 8.8's t-digest that has lost its first observation",
+        "07814c3212f9360f1000040000000000000040040000000000001c400400000000000022400216020302000201040000000000000840\
+         04000000000000000004000000000000000004000000000000204004000000000000224004000000000000000004000000000000f03f\
+         04000000000000f03f00",
+    ),
+    (
         "Redis 7.0's stream",
         "130110000000000000000100000000000000013737000000160002010101010181610200010201000100010101040100010101000101\
          018162020101060103010201dfff028178020401ff0203000101030003010167020181ffffffffffffffff0200000000000000010000\
@@ -127,6 +145,40 @@ fn what_no_command_could_have_made_is_refused() {
         ("an owned entry that is not pending", &group(&format!("00 01 0163 {owner}"))),
     ] {
         assert_eq!(rewrite(hex, 1000), Err(DumpError::Format), "{why}");
+    }
+}
+
+#[test]
+fn a_top_k_or_t_digest_whose_parts_contradict_each_other_is_refused() {
+    let doubles = |numbers: &[f64]| -> String {
+        numbers.iter().map(|number| format!("04{:016x}", number.to_bits().swap_bytes())).collect()
+    };
+    let top_k = |dimensions: &str, decay: f64, item: &str| {
+        let (cell, entry) = ("00".repeat(8), "00".repeat(24));
+        format!("07 814e8a4af9360f1000 {dimensions} {} 0508{cell} 0518{entry} 05{item} 00", doubles(&[decay]))
+    };
+    // Of compression 1, from 1 to 9, with two centroids.
+    let t_digest = |capacity: &str, total: f64, centroids: [f64; 4]| {
+        let (head, rest) = (doubles(&[1.0, 1.0, 9.0]), doubles(&[total, 0.0]) + &doubles(&centroids));
+        format!("07 814c3212f9360f1000 {head} 02{capacity} 0202 0200 0201 {rest} 00")
+    };
+    assert!(rewrite(&top_k("0201 0201 0201", 0.9, "026100"), 1000).is_ok());
+    assert!(rewrite(&t_digest("10", 2.0, [1.0, 9.0, 1.0, 1.0]), 1000).is_ok());
+    for (why, hex) in [
+        ("no rows", top_k("0201 0201 0200", 0.9, "026100")),
+        ("too few cells", top_k("0201 0202 0201", 0.9, "026100")),
+        ("too short a heap", top_k("0202 0201 0201", 0.9, "026100")),
+        ("a NaN decay", top_k("0201 0201 0201", f64::NAN, "026100")),
+        ("an item without an end", top_k("0201 0201 0201", 0.9, "0161")),
+        ("a wrong capacity", t_digest("11", 2.0, [1.0, 9.0, 1.0, 1.0])),
+        ("a wrong total", t_digest("10", 5.0, [1.0, 9.0, 1.0, 1.0])),
+        ("unsorted means", t_digest("10", 2.0, [9.0, 1.0, 1.0, 1.0])),
+        ("a mean above the maximum", t_digest("10", 2.0, [1.0, 10.0, 1.0, 1.0])),
+        ("a NaN mean", t_digest("10", 2.0, [f64::NAN, 9.0, 1.0, 1.0])),
+        ("a negative weight", t_digest("10", 2.0, [1.0, 9.0, 3.0, -1.0])),
+        ("weights that overflow", t_digest("10", 1.8e19, [1.0, 9.0, 9e18, 9e18])),
+    ] {
+        assert_eq!(rewrite(&hex, 1000), Err(DumpError::Format), "{why}");
     }
 }
 

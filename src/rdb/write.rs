@@ -20,7 +20,7 @@ use crate::keyspace::types::stream::{ConsumerGroup, Idempotence, Stream, StreamE
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
-use crate::rdb::modules::{write_document, write_filter, write_vector_set};
+use crate::rdb::modules::{write_document, write_filter, write_t_digest, write_top_k, write_vector_set};
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
 
@@ -54,8 +54,8 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::Bloom => write_filter(&collection.into(), key, output),
             ValueType::Cuckoo => todo!(),
             ValueType::CountMin => todo!(),
-            ValueType::TopK => todo!(),
-            ValueType::TDigest => todo!(),
+            ValueType::TopK => write_top_k(&collection.into(), key, output),
+            ValueType::TDigest => write_t_digest(&collection.into(), key, output),
             ValueType::TimeSeries => todo!(),
             ValueType::VectorSet => write_vector_set(&collection.into(), key, output),
             ValueType::Stream => write_stream(&collection.into(), key, output),

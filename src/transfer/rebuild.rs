@@ -101,8 +101,10 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
         ValueType::Bloom => send_filter(&collection.into(), &mut write),
         ValueType::Cuckoo => todo!(),
         ValueType::CountMin => todo!(),
-        ValueType::TopK => todo!(),
-        ValueType::TDigest => todo!(),
+        // No command builds these in pieces. Their limits let one RESTORE carry them.
+        ValueType::TopK | ValueType::TDigest => {
+            write(b"RESTORE", &[b"0".to_vec(), payload_of(AnyValue::Collection(collection))])
+        }
         ValueType::TimeSeries => todo!(),
         ValueType::VectorSet => send_vector_set(&collection.into(), send),
         ValueType::Stream => send_stream(collection, send),

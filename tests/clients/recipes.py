@@ -70,26 +70,30 @@ class Lock:
 
 class RateLimiter:
     LIMIT = 6
+    INTERVAL_S = 1000  # No request is earned back while the test runs.
 
     def __init__(self):
         self.allowed = 0
         self.workers = [Worker(self.request)]
 
+    def allow(self, user, limit):
+        return page.allow(f"{TAG}{user}", limit, limit * self.INTERVAL_S)
+
     def request(self):
-        return page.allow(f"{TAG}busy", 1_000_000, HOUR_MS) or None
+        return self.allow("busy", 1_000_000) or None
 
     def check(self):
         """Three stages ask for nine requests in all."""
-        answers = [eventually(page.allow, f"{TAG}quiet", self.LIMIT, HOUR_MS) for _ in range(3)]
+        answers = [eventually(self.allow, "quiet", self.LIMIT) for _ in range(3)]
         assert answers[0] or self.allowed > 3, f"refused after {self.allowed} requests"
         self.allowed += sum(answers)
         assert self.allowed <= self.LIMIT, "VIOLATION: the limit was passed"
 
     def finish(self):
         allowed = len(self.workers[0].results)
-        assert not page.allow(f"{TAG}busy", allowed, HOUR_MS), f"VIOLATION: fewer than {allowed} requests are counted"
-        assert page.allow(f"{TAG}brief", 1, 200)
-        wait_until(lambda: page.allow(f"{TAG}brief", 1, 200), "a window never ends")
+        assert not self.allow("busy", allowed), f"VIOLATION: fewer than {allowed} requests are counted"
+        assert page.allow(f"{TAG}brief", 1, 1)
+        wait_until(lambda: page.allow(f"{TAG}brief", 1, 1), "no request is earned back")
 
 
 class Crash(Exception):

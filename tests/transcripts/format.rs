@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 20] = [
+pub const TRANSCRIPTS: [(&str, &str); 23] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -41,6 +41,9 @@ pub const TRANSCRIPTS: [(&str, &str); 20] = [
     ("vector_sets", include_str!("vector_sets.txt")),
     ("time_series", include_str!("time_series.txt")),
     ("conditions", include_str!("conditions.txt")),
+    ("top_k", include_str!("top_k.txt")),
+    ("t_digest", include_str!("t_digest.txt")),
+    ("throttle", include_str!("throttle.txt")),
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),
     ("keys", include_str!("keys.txt")),

@@ -22,4 +22,5 @@ mod search;
 mod settings;
 mod sources;
 pub mod tools;
+mod top_k_and_t_digest;
 mod unattended;

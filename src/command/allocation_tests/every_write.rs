@@ -182,6 +182,12 @@ fn writes_of_streams_stay_within_their_bounds() {
 }
 
 #[test]
+fn writes_of_top_k_sketches_and_t_digests_stay_within_their_bounds() {
+    check_all("top-k");
+    check_all("t-digest");
+}
+
+#[test]
 fn writes_of_bloom_filters_stay_within_their_bounds() {
     check_all("bloom");
 }

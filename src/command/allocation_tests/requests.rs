@@ -19,6 +19,8 @@ pub const VALUES: &[(&str, &[&str])] = &[
     ("set", &["SADD @set *30000(#)", "SADD @other *2000(#~900) ~1500000", "SADD @ints *500(#)"]),
     ("zset", &["ZADD @z *25000(# m#)", "ZADD @zl *1000(# #~900) 5 ~1200000", "SADD @set *20000(#)"]),
     ("geo", &["GEOADD @g *25000(13.# 38.# p#)"]),
+    ("top-k", &["TOPK.RESERVE @k 20000 100000 2 0.9", "TOPK.RESERVE @few 2", "TOPK.ADD @few ~2000000"]),
+    ("t-digest", &["TDIGEST.CREATE @d COMPRESSION 9000", "TDIGEST.ADD @d *54000(#)"]),
     (
         "stream",
         &["*30000(XADD @x 1#-1 f v ;)", "XGROUP CREATE @x g 0", "XREADGROUP GROUP g c COUNT 20000 STREAMS @x >"],
@@ -65,6 +67,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "RENAME|RENAMENX|COPY @s|@zeros @new|@~1500000",
             "RENAME @zeros @new ; BITOP NOT @n @new",
             "SWAPDB 0 1",
+            "CL.THROTTLE @n|@~1500000 5 1 60",
             "PFADD @hll|@new *50000(e#)",
             "PFMERGE @new @hll",
             "PFDEBUG TODENSE @hll",
@@ -150,6 +153,24 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "GEORADIUS @g 13 38 500 km ASC STORE|COUNT 10",
             "GEORADIUS @g 13 38 500 km STOREDIST @new",
             "GEOADD @g 13 38 new ; GEORADIUSBYMEMBER @g new 500 km ASC STORE @new",
+        ],
+    ),
+    (
+        "top-k",
+        &[
+            "TOPK.RESERVE @new 500000|1 1000000|8 3 0.9",
+            "TOPK.ADD @k *15000(#)|*2000(#~700) ; RESTORE @new 0 <@k>",
+            "TOPK.INCRBY @few a~2000000 9 b~2000000 100000",
+            "RESTORE @new 0 <@few>",
+        ],
+    ),
+    (
+        "t-digest",
+        &[
+            "TDIGEST.ADD @d *20(#)|*60000(#)",
+            "TDIGEST.CREATE @new COMPRESSION 100000 ; TDIGEST.ADD @new *60000(#) ; TDIGEST.MERGE @d 1 @new",
+            "TDIGEST.MERGE @new|@d 3 @d @d @d COMPRESSION 100000|1 ; RESTORE @copy 0 <@d>",
+            "TDIGEST.RESET @d",
         ],
     ),
     (

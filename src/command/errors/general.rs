@@ -4,6 +4,8 @@
 
 use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
+use crate::command::errors::t_digest::TDigestError;
+use crate::command::errors::top_k::TopKError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
     BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, IndexError, JsonError,
@@ -170,6 +172,10 @@ pub enum WireError {
     List(#[from] ListError),
     #[error(transparent)]
     Json(#[from] JsonError),
+    #[error(transparent)]
+    TopK(#[from] TopKError),
+    #[error(transparent)]
+    TDigest(#[from] TDigestError),
     #[error(transparent)]
     Bloom(#[from] BloomError),
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! The error replies of conditional writes and of INCREX.
+//! The error replies of conditional writes, INCREX and CL.THROTTLE.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StringError {
@@ -24,4 +24,8 @@ pub enum StringError {
     ChangeOverflows,
     #[error("ERR applied increment would be Infinity")]
     ChangeInfinite,
+
+    // CL.THROTTLE, as Dragonfly has it.
+    #[error("ERR zero rates are not supported")]
+    ZeroRate,
 }

@@ -15,7 +15,10 @@ mod set;
 mod sort;
 mod stream;
 mod string;
+mod t_digest;
+mod throttle;
 mod time_series;
+mod top_k;
 mod vector_set;
 mod zset;
 
@@ -33,6 +36,7 @@ pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 pub(super) use time_series::revision_bytes;
+pub(crate) use top_k::top_k_bytes;
 #[cfg(fuzzing)]
 pub(crate) use vector_set::check_vector_filter;
 
@@ -50,6 +54,9 @@ pub const FAMILIES: &[Family] = &[
     bloom::FAMILY,
     vector_set::FAMILY,
     time_series::FAMILY,
+    top_k::FAMILY,
+    t_digest::FAMILY,
+    throttle::FAMILY,
     generic::FAMILY,
     sort::FAMILY,
     dump::FAMILY,

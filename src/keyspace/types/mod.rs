@@ -26,4 +26,8 @@ pub(crate) mod time_series;
 
 pub(crate) mod vector_set;
 
+pub(crate) mod t_digest;
+
+pub(crate) mod top_k;
+
 pub mod zset;

@@ -4,12 +4,16 @@
 mod bloom;
 mod items;
 mod json;
+mod t_digest;
+mod top_k;
 mod value;
 mod vector_links;
 mod vector_set;
 
 pub(super) use bloom::write_filter;
 pub(super) use json::{json_of, write_document};
+pub(super) use t_digest::write_t_digest;
+pub(super) use top_k::{is_top_k, write_top_k};
 pub use value::is_module_payload;
 pub(crate) use value::payload_level;
 pub(super) use value::{is_readable, read, type_name};

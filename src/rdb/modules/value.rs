@@ -7,7 +7,7 @@ use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
 use crate::rdb::modules::items::{END, string};
 use crate::rdb::modules::vector_set;
-use crate::rdb::modules::{bloom, json};
+use crate::rdb::modules::{bloom, json, t_digest, top_k};
 
 type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
 
@@ -21,6 +21,8 @@ const FORMATS: &[(u64, ValueType, ReadFn)] = &[
     (vector_set::VECTOR_SET, ValueType::VectorSet, |input, hasher| {
         Ok(vector_set::read_vector_set(input, hasher)?.into())
     }),
+    (top_k::TOP_K, ValueType::TopK, |input, hasher| Ok(top_k::read_top_k(input, hasher)?.into())),
+    (t_digest::T_DIGEST, ValueType::TDigest, |input, hasher| Ok(t_digest::read_t_digest(input, hasher)?.into())),
 ];
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 

@@ -9,7 +9,7 @@ use std::fmt;
 
 use indicatif::{HumanCount, ProgressBar};
 
-use super::digest::digest;
+use super::digest::{digest, is_limiter_state};
 use super::error::MigrateError;
 use super::sides::Sides;
 use crate::client::progress;
@@ -41,7 +41,7 @@ struct Comparison<'a> {
     tally: Compared,
 }
 
-/// A key's digest and its expiry time. `None` if the key is missing or about to expire.
+/// A key's digest and its expiry time. `None` if the key is missing, about to expire, or a rate limiter.
 type View = Option<(Option<u64>, Option<i64>)>;
 
 pub fn compare(sides: &mut Sides) -> Result<Compared, MigrateError> {
@@ -124,6 +124,10 @@ impl Comparison<'_> {
 
     fn view(&self, replies: [&Frame; 2], due_at: Timestamp) -> View {
         let [Frame::Bulk(payload), Frame::Integer(expiry)] = replies else { return None };
+        let base_ms = if self.has_exact_times { 0 } else { due_at.as_ms() - EXPIRY_MARGIN_MS };
+        if *expiry >= 0 && is_limiter_state(payload, Timestamp(expiry.saturating_add(base_ms))) {
+            return None;
+        }
         let expire_at = match *expiry {
             -1 => None,
             at if self.has_exact_times && at > due_at.as_ms() => Some(at),

@@ -3,14 +3,19 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::clock::Timestamp;
-use crate::command::hyperloglog_registers;
+use crate::command::{hyperloglog_registers, parse_integer};
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::json::{Document, Kind, Node, Number};
 use crate::keyspace::types::stream::{Stream, StreamId};
+use crate::keyspace::types::t_digest::TDigest;
+use crate::keyspace::types::top_k::{Dimensions, TopK};
 use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Value, ValueType};
 use crate::rdb::Element;
 use crate::rdb::file::{FileReader, Record, Version, dumped_key, file_head};
+
+/// Redis 6.2 tells only how long a key has left, so its expiry time is known to within this.
+const LIMITER_MARGIN_MS: u64 = 10_000;
 
 /// Of a reply to DUMP, without the hash fields that are due at `due_at`; 0 if none remain. `None` if it cannot be read.
 pub fn digest(payload: &[u8], due_at: Timestamp) -> Option<u64> {
@@ -32,6 +37,14 @@ pub fn digest(payload: &[u8], due_at: Timestamp) -> Option<u64> {
     walked.ok().map(|_| sum)
 }
 
+/// Whether a key looks like the state of CL.THROTTLE: a time in nanoseconds, at about which the key expires.
+/// § Redis replicates that command and not its effect, so each side has computed the time from its own clock.
+pub fn is_limiter_state(payload: &[u8], expire_at: Timestamp) -> bool {
+    // A string of 19 bytes, which Redis neither compresses nor encodes as an integer.
+    let moment_ns = payload.strip_prefix(&[0, 19]).and_then(|rest| parse_integer(rest.get(..19)?));
+    moment_ns.is_some_and(|ns| (ns / 1_000_000).abs_diff(expire_at.as_ms()) <= LIMITER_MARGIN_MS)
+}
+
 fn of_decoded(value: AnyValue) -> u64 {
     match value {
         // A HyperLogLog caches its count, and has several encodings.
@@ -44,8 +57,8 @@ fn of_decoded(value: AnyValue) -> u64 {
             ValueType::Bloom => of_filter(&collection.into()),
             ValueType::Cuckoo => todo!(),
             ValueType::CountMin => todo!(),
-            ValueType::TopK => todo!(),
-            ValueType::TDigest => todo!(),
+            ValueType::TopK => of_top_k(&collection.into()),
+            ValueType::TDigest => of_t_digest(&collection.into()),
             ValueType::TimeSeries => todo!(),
             ValueType::VectorSet => of_vector_set(&collection.into()),
             ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
@@ -79,6 +92,18 @@ fn of_filter(filter: &BloomFilter) -> u64 {
     })
 }
 
+/// § Only the dimensions. Counts decay by chance, so even a Redis and its own replica differ in the rest.
+fn of_top_k(sketch: &TopK) -> u64 {
+    let Dimensions { k, width, depth, decay } = sketch.dimensions();
+    hash((k, width, depth, decay.to_bits()))
+}
+
+/// § Leaves out the centroids. Redis merges its buffer at each read, which it does not replicate.
+fn of_t_digest(digest: &TDigest) -> u64 {
+    let figures = digest.figures();
+    hash((figures.compression, figures.weight(), [figures.min, figures.max].map(|end| (end + 0.0).to_bits())))
+}
+
 /// Leaves out what Redis does not replicate exactly: times, counters, and whether a deleted entry is still pending.
 fn of_stream(stream: &Stream) -> u64 {
     let mut sum = hash(stream.figures().last_id.to_bits());
@@ -110,3 +135,7 @@ fn hash(value: impl Hash) -> u64 {
     value.hash(&mut hasher);
     hasher.finish()
 }
+
+#[cfg(test)]
+#[path = "digest_tests.rs"]
+mod tests;

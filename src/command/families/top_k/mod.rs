@@ -1,0 +1,10 @@
+//! Top-k commands. They use op codes 540 to 549.
+
+mod add;
+mod read;
+
+use crate::command::spec::Family;
+
+pub(crate) use add::top_k_bytes;
+
+pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[add::commands, read::commands] };

@@ -1,0 +1,13 @@
+//! A t-digest (Dunning and Ertl, 2019): a distribution of numbers, summarised as weighted *centroids* that are small
+//! near its ends. New numbers wait in a buffer, and are merged into the centroids when that is full. The capacity, the
+//! scale function and the estimates are Redis's.
+
+mod digest;
+mod estimates;
+mod summary;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use digest::TDigest;
+pub(crate) use estimates::Distribution;
+pub(crate) use summary::{COMPRESSION_MAX, Centroid, Figures, Summary, WEIGHT_MAX};
