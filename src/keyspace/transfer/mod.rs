@@ -16,6 +16,8 @@ mod image;
 mod import;
 mod reader;
 mod restore;
+#[cfg(test)]
+mod shape_tests;
 mod splice;
 mod stage;
 
