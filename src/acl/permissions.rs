@@ -80,6 +80,18 @@ impl Permissions {
         self.selectors.iter().any(|selector| selector.commands.allows(row, args))
     }
 
+    /// Whether a key pattern grants read access to this key, whatever the commands.
+    pub(crate) fn reads_key(&self, key: &[u8]) -> bool {
+        let mut steps = GLOB_STEPS_MAX;
+        self.selectors.iter().any(|selector| selector.reads_key(key, &mut steps))
+    }
+
+    /// Whether a key pattern grants read access to every key with this prefix.
+    pub(crate) fn reads_prefix(&self, prefix: &[u8]) -> bool {
+        let mut steps = GLOB_STEPS_MAX;
+        self.selectors.iter().any(|selector| selector.covers_prefix(prefix, PrefixAccess::Read, &mut steps))
+    }
+
     pub fn allows_subscription(&self, kind: SubscriptionKind, name: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         self.selectors.iter().any(|selector| selector.allows_channel(kind, name, &mut steps))

@@ -96,6 +96,10 @@ impl Selector {
         self.has_all_keys(READ)
     }
 
+    pub(super) fn reads_key(&self, key: &[u8], steps: &mut usize) -> bool {
+        self.allows_key(key, READ, steps)
+    }
+
     /// Whether the selector grants `access` to every key that starts with `prefix`.
     ///
     /// § A pattern that matches the prefix and ends in a wildcard matches all these keys. The last `*` may be a plain

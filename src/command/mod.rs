@@ -47,12 +47,12 @@ mod request;
 mod spec;
 pub mod table;
 
-pub(crate) use errors::SentinelError;
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
     HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
     StringError, TrackingError, TransactionError, WireError,
 };
+pub(crate) use errors::{HotKeysError, SentinelError};
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 pub(crate) use families::hyperloglog_registers;
 #[cfg(fuzzing)]
@@ -76,6 +76,7 @@ pub use parse::{
     parse_integer,
 };
 pub use request::Target;
+pub(crate) use spec::HotKeysCommand;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
     ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,

@@ -218,6 +218,12 @@ impl Reply {
         self.buffer.len() + self.large_bytes
     }
 
+    /// The length of `range` with its large values.
+    pub(crate) fn total_len_of(&self, range: &Range<usize>) -> usize {
+        let large = self.large[self.large.partition_point(|large| large.at < range.start)..].iter();
+        range.len() + large.take_while(|large| large.at < range.end).map(|large| large.value.len()).sum::<usize>()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }

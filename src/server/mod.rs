@@ -20,7 +20,7 @@
 //! | `leader` | finding a group's leader, forwarding to it, and trying again |
 //! | `client` | one client's session, replies and pushes |
 //! | `state` | what all connections share |
-//! | `stats` | counters, rates, the slow log and latency events |
+//! | `stats` | counters, rates, the slow log, latency events and hot keys |
 //!
 //! # Tasks
 //!
@@ -39,7 +39,7 @@
 //! | `pubsub/shards` | node | routes, a timer | unsubscribes from slots that have left |
 //! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
 //! | `backup/leader` (thread) | image being fetched | room for a piece | encodes keys as RDB |
-//! | `commands/peer_answers` | node | peers | answers for this node's clients and scripts |
+//! | `commands/peer_answers` | node | peers | answers for this node's clients, scripts, and hot and large keys |
 //! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
 
 mod backup;
@@ -62,7 +62,10 @@ mod stats;
 pub use backup::run_saves;
 pub use client::notify_clients;
 pub use commands::{REDIS_VERSION, answer_peers};
-pub(crate) use commands::{parse_replica_of, record_traffic, replay_index_edit, reset_libraries, traffic_everywhere};
+pub(crate) use commands::{
+    hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit, reset_libraries,
+    traffic_everywhere,
+};
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};
@@ -73,4 +76,4 @@ pub use remote::serve_peers;
 pub(crate) use sentinel::SentinelListener;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Push, Shared, Signal, Source};
 pub use stats::Stats;
-pub(crate) use stats::TrafficSample;
+pub(crate) use stats::{KeyName, TrafficSample};

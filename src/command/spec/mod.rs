@@ -31,7 +31,7 @@ pub use docs::{DocsLine, Group};
 pub use flags::{Category, Flag, Tip};
 pub use job::{Job, LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
-pub use node_command::{AclCommand, FunctionCommand, ScriptCommand};
+pub use node_command::{AclCommand, FunctionCommand, HotKeysCommand, ScriptCommand};
 pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SearchCommand, SlowlogCommand, TransactionCommand,

@@ -64,6 +64,7 @@ pub enum NodeCommand {
     Failover,
     Clusterscan,
     Search(SearchCommand),
+    HotKeys(HotKeysCommand),
 }
 
 /// FT.*; `FT.CURSOR HELP` is `NodeCommand::Help`.
@@ -193,6 +194,15 @@ pub enum CommandCommand {
     List,
     Getkeys,
     Getkeysandflags,
+}
+
+/// Subcommands of `HOTKEYS`; its `HELP` is `NodeCommand::Help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HotKeysCommand {
+    Start,
+    Stop,
+    Get,
+    Reset,
 }
 
 /// Subcommands of `SLOWLOG`; its `HELP` is `NodeCommand::Help`.

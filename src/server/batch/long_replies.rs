@@ -41,6 +41,11 @@ impl LongReplies {
         self.sources.is_empty()
     }
 
+    /// How much of this step's reply another node still holds.
+    pub(super) fn tail_bytes(&self, step: usize) -> usize {
+        self.tails.binary_search_by_key(&step, |tail| tail.step).map_or(0, |at| self.tails[at].bytes)
+    }
+
     /// Takes over the channel of a call for `steps`, whose response has announced `tails`.
     pub fn add(&mut self, exchange: Exchange, tails: &[Tail], steps: &[usize], session: &Session) {
         let ((node, channel), source) = (exchange.into_channel(), self.sources.len());

@@ -7,10 +7,12 @@
 //! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
 //! | `marking` | logging a forwarded batch so that its replies can be recovered |
 //! | `large_reads`, `long_replies` | building large replies as there is room; passing forwarded ones on in pieces |
+//! | `hot_keys` | counting the commands for HOTKEYS |
 
 mod at_replicas;
 mod completion;
 mod forwarding;
+mod hot_keys;
 mod large_reads;
 mod long_replies;
 mod marking;

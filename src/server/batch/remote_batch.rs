@@ -58,11 +58,16 @@ impl RequestBatch {
         if pass.session.ticket.is_some() {
             self.prepare_marking(pass);
         }
+        let began = pass.shared.hot_keys.is_on().then(Boottime::now);
         let mut ran = self.begin(pass);
+        let worked = began.map(|began| Boottime::now().saturating_since(began));
         if pass.reply.len() >= ADMITTED_BYTES_MIN {
             ran = Box::pin(self.admit_last_read(ran, pass)).await;
         }
         self.steps.truncate(ran);
+        if let Some(worked) = worked {
+            self.note_forwarded_time(worked, pass);
+        }
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);

@@ -30,6 +30,7 @@ pub use clients::connection::{Hello, is_client_text};
 pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};
 pub(crate) use following::parse_replica_of;
+pub(crate) use info::{hottest_keys, largest_keys};
 pub use info::{info_at_once, record_traffic, traffic_everywhere};
 pub use keyspace::is_flush_mode;
 pub use peer_answers::answer_peers;

@@ -12,10 +12,13 @@ use crate::server::state::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
 const LOADS_AT_ONCE: usize = 64;
+/// Questions about hot and large keys that are being answered. A further one gets no answer.
+const SURVEYS_AT_ONCE: usize = 64;
 
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
     let (mut questions, mut loads) = (shared.replication.peers.server_questions(), JoinSet::new());
+    let mut surveys = JoinSet::new();
     let (flushes, scripts) = (&shared.script_flushes, &shared.scripts);
     while let Some(asked) = questions.recv().await {
         let Ok(question) = postcard::from_bytes(&asked.body) else { continue };
@@ -52,6 +55,14 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                         script_sharing::copy(start, holder, flush_count, &shared).await;
                         asked.reply.send(&encode(&shared.script_flushes.latest()));
                     });
+                }
+                continue;
+            }
+            Question::Keys(survey) => {
+                while surveys.try_join_next().is_some() {}
+                if surveys.len() < SURVEYS_AT_ONCE {
+                    let answering = survey.answer(shared.clone());
+                    surveys.spawn(async move { answering.await.map(|answer| asked.reply.send(&answer)) });
                 }
                 continue;
             }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{FIRST_LEVEL, NodeId};
 use crate::script::Origin;
+use crate::server::commands::info::key_surveys::Survey;
 use crate::server::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
 
 /// The longest that a paused peer delays a command. After that it counts as silent and is not asked again.
@@ -49,12 +50,20 @@ pub enum Question {
     UpdateUsers,
     /// An `Option<u16>`: the announced Sentinel port, if the peer has one for this master name.
     SentinelPort { name: String },
+    /// What the survey says. Also asked in cluster mode.
+    Keys(Survey),
 }
 
 impl Question {
     /// The feature level that the cluster must have before this is asked.
     fn level(&self) -> u16 {
-        if matches!(self, Self::SentinelPort { .. }) { 3 } else { FIRST_LEVEL }
+        if matches!(self, Self::Keys(_)) {
+            4
+        } else if matches!(self, Self::SentinelPort { .. }) {
+            3
+        } else {
+            FIRST_LEVEL
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::server::backup;
 use crate::server::client::Flow;
 use crate::server::commands::clients::{acl, client, connection};
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::{self, memory, observe};
+use crate::server::commands::info::{self, hot_keys, memory, observe};
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::scripts::{function, script};
 use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
@@ -110,6 +110,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Config(which) => config::run(which, args, context).await,
         NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),
         NodeCommand::Latency(which) => observe::latency(which, args, context),
+        NodeCommand::HotKeys(which) => Box::pin(hot_keys::run(which, args, context)).await,
         NodeCommand::Memory(which) => memory::run(which, context),
         NodeCommand::Debug => observe::debug(args, context).await,
         NodeCommand::Save => backup::save(context.shared, &context.session.client, context.reply).await,

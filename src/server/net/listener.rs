@@ -101,6 +101,7 @@ impl Listener {
                     let timeout_s = self.shared.parameters.tunables().timeout_s;
                     self.shared.clients.sweep(u64::from(timeout_s) * 1000);
                     self.shared.sample_rates();
+                    self.shared.hot_keys.end_due();
                     self.shared.searches.expire_cursors();
                 }
             }

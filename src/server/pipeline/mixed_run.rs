@@ -227,8 +227,11 @@ impl Pipeline<'_, '_> {
         while let Some(first) = waiting.front() {
             let is_known =
                 !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
-            let count = waiting.len();
+            let (count, is_tracking) = (waiting.len(), self.shared.hot_keys.is_on());
             while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
+                if is_tracking && let State::Answered(request, answer) = &ready.state {
+                    self.note_hot_answer(request, answer);
+                }
                 if self.deliver(ready).await == Flow::Close {
                     return Ok(Flow::Close);
                 }

@@ -8,7 +8,9 @@
 //! | `transaction` | MULTI, queueing, and EXEC |
 //! | `replica_reads` | reads at followers |
 //! | `splitting` | commands that are divided among several groups |
+//! | `hot_keys` | counting the requests outside batches for HOTKEYS |
 
+mod hot_keys;
 mod mixed_run;
 mod replica_reads;
 mod request_pipeline;

@@ -354,6 +354,9 @@ impl Pipeline<'_, '_> {
         if self.shared.monitors.is_in_use() {
             ran.clone().for_each(|(request, _)| self.show_to_monitors(request));
         }
+        if self.shared.hot_keys.is_on() {
+            self.batch.note_hot_keys((self.requests, self.bytes), &self.output.reply, each, &self.shared.hot_keys);
+        }
         self.note_slow(each_usec, ran);
     }
 
@@ -447,6 +450,7 @@ impl Pipeline<'_, '_> {
             self.shared.stats.count(target.row, Verdict::Rejected, Duration::ZERO);
         } else {
             self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
+            self.note_hot_command(request, target.row, reply.len());
         }
         self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));

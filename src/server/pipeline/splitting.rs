@@ -21,6 +21,7 @@ impl Pipeline<'_, '_> {
         // Boxed, because its state would make every connection's task larger.
         let flow = Box::pin(commands::run_split(row, &args, &mut context)).await;
         self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], Duration::ZERO);
+        self.note_hot_command(request, row, self.output.reply.total_len_of(&(mark..self.output.reply.len())));
         self.note_slow(0, std::iter::once((request, row)));
         self.mute(mark);
         flow

@@ -39,7 +39,7 @@ use crate::server::state::subscriptions::Subscriptions;
 use crate::server::state::tickets::Tickets;
 use crate::server::state::tracker::Tracker;
 use crate::server::state::users::Users;
-use crate::server::stats::{AclLog, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
+use crate::server::stats::{AclLog, HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 use crate::tls::Tls;
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
@@ -75,6 +75,9 @@ pub struct Shared {
     pub rates: Rates,
     pub slowlog: SlowLog,
     pub latency: Latency,
+    pub(crate) hot_keys: HotKeys,
+    /// One permit, for the search for the largest keys.
+    pub(crate) scanning_sizes: Arc<Semaphore>,
     pub pause: Pause,
     pub parking: Parking,
     pub(crate) tickets: Arc<Tickets>,
@@ -162,6 +165,8 @@ impl Shared {
             rates: Rates::default(),
             slowlog: SlowLog::default(),
             latency: Latency::default(),
+            hot_keys: HotKeys::default(),
+            scanning_sizes: Arc::new(Semaphore::new(1)),
             pause: Pause::default(),
             tickets: Arc::default(),
             departures: Arc::default(),

@@ -1,11 +1,14 @@
 //! The figures that INFO, SLOWLOG, LATENCY and MEMORY report.
 //!
 //! `counters` counts requests, `rates` turns counts into rates per second, `slowlog` and `latency` record slow commands
-//! and latency spikes, and `process` reads memory and CPU use from the kernel.
+//! and latency spikes, and `process` reads memory and CPU use from the kernel. `hot_keys` holds the sessions of
+//! HOTKEYS, which count with `heavy_keys`.
 
 mod acl_log;
 mod counters;
+mod heavy_keys;
 mod history;
+mod hot_keys;
 mod latency;
 mod process;
 mod rates;
@@ -14,7 +17,9 @@ mod slowlog;
 
 pub use acl_log::{AclLog, DenialContext};
 pub use counters::{Stats, Verdict};
+pub(crate) use heavy_keys::{KeyName, Load, Metric};
 pub use history::TrafficSample;
+pub(crate) use hot_keys::{HotKeys, Owner, Plan, Ran, Report, Sums};
 pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
 pub use process::UsageFigures;
 pub use rates::{Baseline, PerSecond, Rates, Totals};

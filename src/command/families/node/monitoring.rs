@@ -1,7 +1,7 @@
-//! MONITOR, SLOWLOG and LATENCY.
+//! MONITOR, SLOWLOG, LATENCY and HOTKEYS.
 
 use crate::command::spec::LatencyCommand::{Doctor, Graph, Histogram, History, Latest, Reset};
-use crate::command::spec::{SlowlogCommand, commands};
+use crate::command::spec::{HotKeysCommand, SlowlogCommand, commands};
 
 commands! { []
     "monitor" 1 [Admin Noscript Loading Stale] node(Monitor);
@@ -20,4 +20,11 @@ commands! { []
     "latency|graph"      3 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Graph));
     "latency|histogram" -2 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Histogram));
     "latency|help"       2 [Loading Stale] node(Help);
+
+    "hotkeys"       -2 [];
+    "hotkeys|start" -2 [Admin Noscript] tips(SpecialRoute) node(HotKeys(HotKeysCommand::Start));
+    "hotkeys|stop"   2 [Admin Noscript] tips(SpecialRoute) node(HotKeys(HotKeysCommand::Stop));
+    "hotkeys|get"    2 [Admin Noscript] tips(Varies SpecialRoute SpecialMerge) node(HotKeys(HotKeysCommand::Get));
+    "hotkeys|reset"  2 [Admin Noscript] tips(SpecialRoute) node(HotKeys(HotKeysCommand::Reset));
+    "hotkeys|help"   2 [Loading Stale] node(Help);
 }

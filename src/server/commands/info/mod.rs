@@ -1,7 +1,10 @@
-//! What a node reports of itself: INFO, MEMORY, SLOWLOG, LATENCY, DEBUG, and its traffic.
+//! What a node reports of itself: INFO, MEMORY, SLOWLOG, LATENCY, DEBUG, its traffic, and its hot and large keys.
 
 mod command;
 mod figures;
+pub mod hot_keys;
+pub mod key_surveys;
+mod largest_keys;
 mod latency_graph;
 pub mod memory;
 pub mod observe;
@@ -11,4 +14,6 @@ mod write_stages;
 
 pub use command::{info, info_at_once, lolwut, role};
 pub use figures::lookups;
+pub(crate) use key_surveys::hottest_keys;
+pub(crate) use largest_keys::largest_keys;
 pub use traffic::{record_traffic, traffic_everywhere};
