@@ -19,6 +19,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
     ("/page/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/page/format.js", SCRIPT, include_str!("page/format.js")),
+    ("/page/keys.js", SCRIPT, include_str!("page/keys.js")),
     ("/page/main.js", SCRIPT, include_str!("page/main.js")),
     ("/page/slots.js", SCRIPT, include_str!("page/slots.js")),
     ("/page/tables.js", SCRIPT, include_str!("page/tables.js")),

@@ -17,7 +17,7 @@ pub enum ApiError {
     Forbidden(String),
     #[error("there is no such key")]
     NoSuchKey,
-    #[error("there are /api/v1/cluster, /api/v1/slots, /api/v1/traffic, /api/v1/events and /api/v1/keys/KEY")]
+    #[error("below /api/v1/ there are cluster, slots, traffic, events, hottest-keys, largest-keys and keys/KEY")]
     NoSuchRoute,
     #[error("the methods for this path are {0}")]
     Method(&'static str),

@@ -63,7 +63,7 @@ impl<'a> KeyRequest<'a> {
 
 impl Credentials {
     /// An empty user name means the default user, as in a `redis://` URL.
-    fn parse(header: &HeaderValue) -> Option<Self> {
+    pub fn parse(header: &HeaderValue) -> Option<Self> {
         let (_, encoded) =
             header.to_str().ok()?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
         let decoded = STANDARD.decode(encoded.trim()).ok()?;

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::error::ApiError;
 use super::key_client::{Answer, KeyClient};
-use super::key_request::{Action, KeyRequest};
+use super::key_request::{Action, Credentials, KeyRequest};
 use super::origin;
 use crate::metrics::NodeMetrics;
 use crate::server::{GatewayConnection, GatewayError, GatewayPeer, Shared};
@@ -61,7 +61,12 @@ impl Keys {
             NodeMetrics::limit_reached("http_key_requests").increment(1);
             ApiError::Unavailable(format!("{REQUESTS_AT_ONCE} requests for keys are under way already"))
         })?;
-        let mut client = self.connect(&request, peer, shared).await?;
+        // § AUTH and SELECT are awaited. A command pipelined behind a failed one would run as the wrong user or in
+        // database 0.
+        let mut client = self.log_in(request.credentials.as_ref(), peer, shared).await?;
+        if let Some(database) = request.database {
+            client.call(&[b"SELECT", database.as_bytes()]).await?;
+        }
         let answer = match request.action {
             Action::Get => client.call(&[b"GET", &request.key]).await?,
             Action::Put => put(&mut client, &request, body, shared).await?,
@@ -82,16 +87,15 @@ impl Keys {
         }
     }
 
-    /// § AUTH and SELECT are awaited. A command pipelined behind a failed one would run as the wrong user or in
-    /// database 0.
-    async fn connect(
+    /// A connection of the user with these credentials. Without any it is the default user's, if that has no password.
+    pub async fn log_in(
         &self,
-        request: &KeyRequest<'_>,
+        credentials: Option<&Credentials>,
         peer: GatewayPeer,
         shared: &Arc<Shared>,
     ) -> Result<KeyClient, ApiError> {
         // The server would refuse the command too, but only after the body has been read.
-        if request.credentials.is_none() && shared.has_password() {
+        if credentials.is_none() && shared.has_password() {
             return Err(ApiError::Unauthorized);
         }
         let runtime = &self.runtimes[self.next_runtime.fetch_add(1, Ordering::Relaxed) % self.runtimes.len()];
@@ -100,11 +104,8 @@ impl Keys {
             GatewayError::MaxClients | GatewayError::Socket(_) => ApiError::Unavailable(error.to_string()),
         })?;
         let mut client = KeyClient::new(connection);
-        if let Some(credentials) = &request.credentials {
+        if let Some(credentials) = credentials {
             client.call(&[b"AUTH", &credentials.user, &credentials.password]).await?;
-        }
-        if let Some(database) = request.database {
-            client.call(&[b"SELECT", database.as_bytes()]).await?;
         }
         Ok(client)
     }

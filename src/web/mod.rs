@@ -9,6 +9,7 @@
 //! | `assets`, `page/` | the status page's files, which are included in the binary as they are |
 //! | `reports`, `verdict` | the cluster's state as JSON, and its health in one sentence |
 //! | `keys`, `key_request`, `key_client` | GET, PUT and DELETE on keys, as commands of an ordinary client |
+//! | `top_keys` | the hottest and the largest keys, for a user who may read them |
 //! | `origin` | keeping web pages away from the keys |
 //! | `error` | the API's error responses |
 //! | `fuzzing` | the properties that the fuzz target checks |
@@ -27,6 +28,7 @@ mod origin;
 mod reports;
 mod routes;
 mod status_table;
+mod top_keys;
 mod verdict;
 
 #[cfg(fuzzing)]

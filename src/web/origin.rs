@@ -10,6 +10,9 @@ use hyper::http::uri::Authority;
 use super::error::ApiError;
 use crate::server::Shared;
 
+/// The status page sends this header. A page of another origin cannot, because no preflight request is granted.
+pub const OWN_PAGE: &str = "x-requested-with";
+
 /// § Refuses a request that a browser marks as made by a page. After DNS rebinding a GET may carry no such mark, but
 /// its `Host` is the page's own name, so a node without a password accepts only names that a stranger cannot control.
 /// Credentials do not lift that rule, since such a node accepts any password.
@@ -17,6 +20,15 @@ pub fn check(headers: &HeaderMap, shared: &Shared) -> Result<(), ApiError> {
     if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
         return Err(ApiError::Forbidden("keys are not served to web pages".to_owned()));
     }
+    check_host(headers, shared)
+}
+
+/// Like [`check`], but lets the status page pass.
+pub fn check_own_page(headers: &HeaderMap, shared: &Shared) -> Result<(), ApiError> {
+    if headers.contains_key(OWN_PAGE) { check_host(headers, shared) } else { check(headers, shared) }
+}
+
+fn check_host(headers: &HeaderMap, shared: &Shared) -> Result<(), ApiError> {
     if !shared.has_password() && !headers.get_all(HOST).iter().all(|host| is_trusted(host, shared)) {
         let advice = "without a password, address the node by IP address, as localhost or by its announced host";
         return Err(ApiError::Forbidden(advice.to_owned()));

@@ -13,6 +13,7 @@ use super::key_request::KEYS_PATH;
 use super::keys::Keys;
 use super::node_pages::node_readiness;
 use super::reports::Reports;
+use super::top_keys::{Table, TopKeys};
 use crate::server::{GatewayPeer, Shared};
 use crate::web::http::{HttpResponse, http_response};
 use crate::web::http_pages::{Health, HttpPages};
@@ -23,12 +24,13 @@ pub struct Routes {
     node: Arc<OnceLock<Weak<Shared>>>,
     reports: Reports,
     keys: Keys,
+    top_keys: TopKeys,
 }
 
 impl Routes {
     /// Commands for keys run on `runtimes`.
     pub fn new(pages: HttpPages, node: Arc<OnceLock<Weak<Shared>>>, runtimes: Vec<Handle>) -> Self {
-        Self { pages, node, reports: Reports::default(), keys: Keys::new(runtimes) }
+        Self { pages, node, reports: Reports::default(), keys: Keys::new(runtimes), top_keys: TopKeys::new() }
     }
 
     pub async fn respond(self: Arc<Self>, request: Request<Incoming>, peer: GatewayPeer) -> HttpResponse {
@@ -49,6 +51,10 @@ impl Routes {
         let shared = self.shared().map_err(ApiError::Unavailable)?;
         if request.uri().path().starts_with(KEYS_PATH) {
             return self.keys.respond(request, peer, &shared).await;
+        }
+        if let Some(table) = Table::at(request.uri().path()) {
+            let (head, _) = request.into_parts();
+            return Ok(self.top_keys.respond(table, (&head, peer), &self.keys, &shared).await);
         }
         if !is_read(&request) {
             return Err(ApiError::Method("GET, HEAD"));

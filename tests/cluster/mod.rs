@@ -31,6 +31,7 @@ mod full_disk;
 mod functions;
 mod growing;
 pub mod harness;
+mod hot_keys;
 mod http_client;
 mod http_keys;
 mod idempotent_producers;

@@ -3,19 +3,24 @@
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, Node, eventually};
 use super::http_client::get;
 use super::settings::WAIT;
+use super::transactions::say;
+
+const DRIVE_WAIT: Duration = Duration::from_secs(600);
 
 fn find_program(name: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
 #[test]
-fn the_page_in_chromium_shows_a_killed_node_as_down() {
+fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/status_page");
     let programs = find_program("node").zip(find_program("chromium"));
     let Some((node_js, chromium)) = programs.filter(|_| folder.join("node_modules").exists()) else {
@@ -25,8 +30,25 @@ fn the_page_in_chromium_shows_a_killed_node_as_down() {
     let cluster = Cluster::start(3, &[]);
     let describe = |node: &Node| json!({ "address": node.address(), "url": format!("http://127.0.0.1:{}/", node.port + 1000), "pid": node.pid() });
     let nodes: Value = cluster.nodes.iter().map(describe).collect();
-    let output =
-        Command::new(node_js).arg(folder.join("drive.js")).arg(chromium).arg(nodes.to_string()).output().unwrap();
+    let mut client = cluster.client();
+    let long = [&b"app:"[..], &[b'k'; 2000]].concat();
+    for key in [&b"app:<b>bold</b>\xff"[..], &long, b"secret"] {
+        assert_eq!(client.call(&[b"SET", key, b"value"]).unwrap().text(), "OK");
+    }
+    let mut reader = cluster.nodes[cluster.leader_of("app:hot")].connect();
+    let users = "ACL SETUSER app on >sésame +@all ~app:* ; ACL SETUSER default >sesame";
+    assert_eq!(say(&mut reader, users), "OK ; OK");
+    let mut driver = Command::new(node_js);
+    driver.arg(folder.join("drive.js")).arg(chromium).arg(nodes.to_string());
+    let output = thread::scope(|scope| {
+        let driving = scope.spawn(|| driver.output().unwrap());
+        eventually(DRIVE_WAIT, String::new, || {
+            // This fails once the driver has killed the node.
+            let _ = reader.call(&["GET", "app:hot"]);
+            driving.is_finished()
+        });
+        driving.join().unwrap()
+    });
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 

@@ -31,6 +31,26 @@ async function showsAHealthyCluster() {
   await see('#slot-detail', /slot 1023 .* group 3/);
 }
 
+async function showsKeysOnlyAfterALogin() {
+  const find = async (user, password) => {
+    await page.getByLabel('User').fill(user);
+    await page.getByLabel('Password').fill(password);
+    await page.keyboard.press('Enter');
+  };
+  await page.getByRole('button', { name: 'Find keys' }).click();
+  await see('#keys-status', 'Key names need a password');
+  await find('app', 'wrong');
+  await see('#keys-status', 'The user or the password is wrong');
+  assert.equal(await page.locator('.key').count(), 0);
+  // Chromium logs each refused request.
+  assert.ok(complaints.splice(0).every((complaint) => complaint.includes('401')));
+  await find('app', 'sésame');
+  await see('#hottest:visible .key', 'app:hot');
+  await see('#largest td', 'and 1,492 bytes more');
+  const names = await page.locator('#largest .key').allTextContents();
+  assert.deepEqual(names, [`app:${'k'.repeat(508)}`, 'app:<b>bold</b>\\xff']);
+}
+
 async function fitsADarkPhone() {
   const light = await background();
   await page.emulateMedia({ colorScheme: 'dark' });
@@ -63,6 +83,7 @@ async function saysWhenItsOwnNodeIsGone() {
 
 try {
   await showsAHealthyCluster();
+  await showsKeysOnlyAfterALogin();
   await fitsADarkPhone();
   await showsMarkupAsText();
   await showsNodesGoingDown();

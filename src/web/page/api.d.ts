@@ -1,4 +1,4 @@
-// The parts of the JSON reports (../reports.rs) that the page uses. Only the type checker reads this file.
+// The parts of the JSON reports (../reports.rs, ../top_keys.rs) that the page uses, for the type checker.
 
 export interface Cluster {
   health: { state: 'healthy' | 'degraded' | 'unavailable'; summary: string };
@@ -79,4 +79,21 @@ export interface Sample {
 
 export interface Events {
   events: { time_ms: number; what: string; why: string }[];
+}
+
+export interface Key {
+  key: string;
+  key_bytes_omitted: number;
+}
+
+export interface HottestKeys {
+  keys: (Key & { requests_per_second: number; net_bytes_per_second: number })[];
+  nodes_not_covered: string[];
+}
+
+export interface LargestKeys {
+  keys: (Key & { database: number; type: string; memory_bytes: number })[];
+  keys_scanned: number;
+  keys_skipped: number;
+  groups_not_covered: number[];
 }

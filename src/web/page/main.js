@@ -4,6 +4,7 @@
 import { pointAtChart, showCharts } from './charts.js';
 import { byId, update } from './dom.js';
 import { plural, time } from './format.js';
+import { findKeys } from './keys.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
 import { showEvents, showGroups, showNodes, showSearch } from './tables.js';
 
@@ -91,4 +92,5 @@ for (const type of /** @type {const} */ (['pointermove', 'pointerleave'])) {
   byId('charts').addEventListener(type, pointAtChart);
   byId('slots').addEventListener(type, pointAtSlot);
 }
+byId('keys-form').addEventListener('submit', findKeys);
 poll();

@@ -84,7 +84,7 @@ export function showEvents({ events }) {
 }
 
 /** @type {(id: string, headings: string[], rows: (Node | string)[][]) => void} */
-function showTable(id, headings, rows) {
+export function showTable(id, headings, rows) {
   /** @type {(tag: string, cells: (Node | string)[]) => HTMLElement} */
   const row = (tag, cells) => element('tr', '', ...cells.map((cell) => element(tag, '', cell)));
   const body = element('tbody', '', ...rows.map((cells) => row('td', cells)));

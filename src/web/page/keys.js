@@ -1,0 +1,103 @@
+// The tables of the hottest and the largest keys. They are made only on request, and a password stays in its field.
+
+/** @import { HottestKeys, Key, LargestKeys } from './api.js' */
+import { byId, element } from './dom.js';
+import { bytes, count, plural, time } from './format.js';
+import { showTable } from './tables.js';
+
+/** @typedef {{ hottest: HottestKeys, largest: LargestKeys }} Reports */
+/** @typedef {{ headings: string[], rows: (Node | string)[][], notes: string[] }} Table */
+
+const ANSWER_MS_MAX = 20_000;
+const UNAUTHORIZED = 401;
+const FORBIDDEN = 403;
+
+const rate = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 }).format;
+const input = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (byId(id));
+
+/** @type {(event: Event) => Promise<void>} */
+export async function findKeys(event) {
+  event.preventDefault();
+  const isAnonymous = !input('user').value && !input('password').value;
+  byId('find-keys').toggleAttribute('disabled', true);
+  showStatus('', 'Counting and scanning…');
+  const statuses = await Promise.all([fill('hottest', hottest, isAnonymous), fill('largest', largest, isAnonymous)]);
+  byId('find-keys').toggleAttribute('disabled', false);
+  const needsLogin = statuses.includes(UNAUTHORIZED);
+  if (needsLogin || statuses.includes(FORBIDDEN)) byId('login').hidden = false;
+  byId('key-tables').hidden = needsLogin;
+  byId('keys-time').textContent = needsLogin ? '' : `as of ${time(Date.now())}`;
+  if (!needsLogin) return showStatus('', '');
+  if (isAnonymous)
+    showStatus('warn', 'Key names need a password. Enter the one that clients use. The user is optional.');
+  else showStatus('bad', 'The user or the password is wrong.');
+  input('password').focus();
+}
+
+/** @type {(tone: string, text: string) => void} */
+function showStatus(tone, text) {
+  byId('keys-status').className = tone;
+  byId('keys-status').textContent = text;
+}
+
+/**
+ * Replaces a table with the node's answer, or with the reason why there is none. Returns the HTTP status, if any.
+ * @template {keyof Reports} Name
+ * @param {Name} name
+ * @param {(report: Reports[Name]) => Table} describe
+ * @param {boolean} isAnonymous
+ * @returns {Promise<number | undefined>}
+ */
+async function fill(name, describe, isAnonymous) {
+  const headers = new Headers({ 'X-Requested-With': 'kvorum' });
+  if (!isAnonymous) {
+    const credentials = new TextEncoder().encode(`${input('user').value}:${input('password').value}`);
+    headers.set('Authorization', `Basic ${btoa(String.fromCharCode(...credentials))}`);
+  }
+  /** @type {(table: Table) => void} */
+  const show = ({ headings, rows, notes }) => {
+    showTable(name, rows.length > 0 ? headings : [], rows);
+    byId(`${name}-note`).textContent = notes.join(' ');
+  };
+  try {
+    const signal = AbortSignal.timeout(ANSWER_MS_MAX);
+    const response = await fetch(`api/v1/${name}-keys`, { method: 'POST', headers, signal });
+    const body = await response.json();
+    show(response.ok ? describe(body) : { headings: [], rows: [], notes: [`Not shown: ${body.message}.`] });
+    return response.status;
+  } catch (error) {
+    console.warn(error);
+    show({ headings: [], rows: [], notes: ['This node does not answer.'] });
+    return undefined;
+  }
+}
+
+/** @type {(report: HottestKeys) => Table} */
+function hottest({ keys, nodes_not_covered }) {
+  const rows = keys.map((key) => [label(key), rate(key.requests_per_second), `${bytes(key.net_bytes_per_second)}/s`]);
+  const notes = [keys.length > 0 ? 'Reads and writes, in all databases.' : 'No key that you may read was requested.'];
+  if (nodes_not_covered.length > 0) {
+    notes.push(`The clients of ${nodes_not_covered.join(', ')} are left out: no answer, or an upgrade is under way.`);
+  }
+  return { headings: ['Key', 'Requests/s', 'Traffic'], rows, notes };
+}
+
+/** @type {(report: LargestKeys) => Table} */
+function largest({ keys, keys_scanned, keys_skipped, groups_not_covered }) {
+  const rows = keys.map((key) => [label(key), bytes(key.memory_bytes), key.type, count(key.database)]);
+  const notes = [`Scanned ${plural(keys_scanned, 'key')}.`];
+  if (keys_skipped > 0) notes.push(`Time ran out before ${count(keys_skipped)} more; the next scan starts elsewhere.`);
+  if (keys.length === 0 && keys_scanned > 0) notes.push('You may read none of them.');
+  if (groups_not_covered.length > 0) {
+    const groups = groups_not_covered.map((group) => `group ${group}`).join(', ');
+    notes.push(`The keys of ${groups} are left out: no leader answers, or an upgrade is under way.`);
+  }
+  return { headings: ['Key', 'Memory', 'Type', 'Database'], rows, notes };
+}
+
+/** @type {(key: Key) => HTMLElement} */
+function label({ key, key_bytes_omitted }) {
+  const name = key ? element('code', 'key', key) : element('small', '', 'the empty name');
+  const omitted = key_bytes_omitted > 0 ? [element('small', '', `and ${plural(key_bytes_omitted, 'byte')} more`)] : [];
+  return element('div', '', name, ...omitted);
+}
