@@ -12,7 +12,6 @@ use super::until::Until;
 use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::files::{indexes_field, settings_field};
-use crate::keyspace::ValueType;
 use crate::platform;
 use crate::raft::{GroupCopy, Salvage, salvage_directories};
 use crate::rdb::file::{Version, file_head, own_fields, version_needed};
