@@ -25,7 +25,7 @@ use crate::files::temporary_file;
 use crate::keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::random;
-use crate::rdb::file::{FileReader, Record, Version, file_head};
+use crate::rdb::file::{FileReader, IndexNames, Record, Version, file_head};
 use crate::slot::{KeySlot, Slot, SlotSet};
 
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
@@ -34,6 +34,7 @@ struct Replay {
     keyspace: Keyspace,
     libraries: Sources,
     indexes: StoredIndexes,
+    unread_indexes: IndexNames,
     dialect: JsonDialect,
     op_count: u64,
     now: Timestamp,
@@ -88,6 +89,7 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
         keyspace,
         libraries: Sources::new(),
         indexes: StoredIndexes::default(),
+        unread_indexes: IndexNames::default(),
         dialect: JsonDialect::default(),
         op_count: 0,
         now: Timestamp::wall_now(),
@@ -104,8 +106,15 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
             result => result.map_err(|source| TransferError::Replay { name: name.clone(), source })?,
         }
     }
+    let unread_indexes = std::mem::take(&mut replay.unread_indexes);
     let file = temporary_file(temp_dir).and_then(|file| replay.save(file));
-    Ok(Dump { name, file: file.map_err(TransferError::of_file(temp_dir))?, only_database: None, is_cut_off })
+    Ok(Dump {
+        name,
+        file: file.map_err(TransferError::of_file(temp_dir))?,
+        only_database: None,
+        is_cut_off,
+        unread_indexes,
+    })
 }
 
 /// Whether only zero bytes follow `offset`, or the start of one command or transaction and then zero bytes. A file
@@ -155,6 +164,7 @@ impl Replay {
                 }
                 Record::Library(source) => LibraryStep::Put(source).apply(&mut self.libraries)?,
                 Record::Field { name, value } => self.dialect.note_field(&name, &value),
+                Record::SearchIndexes(found) => self.unread_indexes = found,
                 Record::ModuleState(_) => (),
             }
         }

@@ -55,6 +55,7 @@ pub fn check(
     let needs_probes = existing == Existing::Refuse && !target.was_empty;
     for dump in dumps {
         findings.is_cut_off |= dump.is_cut_off;
+        findings.indexes.note_unread(dump.unread_indexes.clone());
         dump.read("checking", |record| {
             match record {
                 Record::Key(key) if findings.admits(&key) => {
@@ -75,6 +76,7 @@ pub fn check(
                 Record::ModuleState(name) if findings.modules_with_state.len() < NAMES_MAX => {
                     findings.modules_with_state.insert(name);
                 }
+                Record::SearchIndexes(found) => findings.indexes.note_unread(found),
                 Record::Field { name, value } if name == b"aof-base" && value == b"1" => {
                     return Err(TransferError::AofPart(dump.name.clone()));
                 }

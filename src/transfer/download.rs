@@ -74,7 +74,7 @@ fn read_to_end(source: impl Read, name: &str) -> Result<FileSummary, FileError> 
                 bar.finish_and_clear();
                 (bar, report_at) = (progress::bar(parse_integer(&value).map(i64::unsigned_abs)), 0);
             }
-            Record::Field { .. } | Record::Library(_) | Record::ModuleState(_) => (),
+            Record::Field { .. } | Record::Library(_) | Record::ModuleState(_) | Record::SearchIndexes(_) => (),
         }
         if reader.offset() >= report_at {
             report_at = reader.offset() + REPORT_INTERVAL_BYTES;

@@ -11,7 +11,7 @@ use super::destination::is_stream;
 use super::error::TransferError;
 use crate::client::progress;
 use crate::files::temporary_file;
-use crate::rdb::file::{FileError, FileReader, Record, StoredKey, is_own_file};
+use crate::rdb::file::{FileError, FileReader, IndexNames, Record, StoredKey, is_own_file};
 
 /// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
 const END_MARK_BYTES: usize = 40;
@@ -33,6 +33,8 @@ pub struct Dump {
     pub only_database: Option<u64>,
     /// It was made of an append-only file that ended in the middle of a command.
     pub is_cut_off: bool,
+    /// Redis's search indexes in the snapshot of such a file.
+    pub unread_indexes: IndexNames,
 }
 
 impl Dump {
@@ -69,7 +71,7 @@ impl Dump {
         } else if starts_with(&COMPRESSED_STARTS) {
             Err(TransferError::Compressed(name))
         } else {
-            Ok(Self { name, file, only_database: None, is_cut_off: false })
+            Ok(Self { name, file, only_database: None, is_cut_off: false, unread_indexes: IndexNames::default() })
         }
     }
 
@@ -98,7 +100,7 @@ impl Dump {
             let database = match &record {
                 Record::Key(key) => Some(key.database),
                 Record::ForeignKey { database, .. } => Some(*database),
-                Record::Library(_) | Record::ModuleState(_) | Record::Field { .. } => None,
+                Record::Library(_) | Record::ModuleState(_) | Record::SearchIndexes(_) | Record::Field { .. } => None,
             };
             if database.zip(self.only_database).is_none_or(|(database, only)| database == only) {
                 visit(record)?;

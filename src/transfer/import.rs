@@ -17,9 +17,6 @@ use crate::client::{Access, AccessFlags};
 use crate::config::HostPort;
 use crate::files::CarriedSettings;
 
-/// The name under which Redis saves its search indexes.
-const SEARCH_MODULE: &str = "ft_index0";
-
 #[derive(Debug, Args)]
 pub struct ImportFlags {
     #[arg(value_name = "SOURCE", required = true)]
@@ -155,11 +152,7 @@ pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, finding
         text += "Left out the backup's ACL users and settings; `kvorum import --with-settings` restores them.\n";
     }
     for module in &findings.modules_with_state {
-        if module != SEARCH_MODULE {
-            text += &format!("Left out the state of the module {module}.\n");
-        } else if !findings.indexes.is_listed {
-            text += "Left out any search indexes in Redis's file; an import from the running server copies them.\n";
-        }
+        text += &format!("Left out the state of the module {module}.\n");
     }
     text
 }

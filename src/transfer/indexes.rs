@@ -3,6 +3,8 @@
 //! § An index that is not created is named in the report, with the reason. That never fails an import or a migration,
 //! because no key depends on an index.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::check::Existing;
@@ -12,7 +14,7 @@ use super::target::Target;
 use crate::client::{ClientError, Connection};
 use crate::cluster::{IndexEdit, IndexRefusal, StoredIndexes};
 use crate::protocol::Frame;
-use crate::rdb::file::shown_key;
+use crate::rdb::file::{IndexNames, shown_key};
 use crate::search::SearchError;
 
 /// The indexes that the sources have.
@@ -21,8 +23,12 @@ pub struct FoundIndexes {
     pub definitions: StoredIndexes,
     /// A line of the report for each index whose definition could not be read.
     left_out: String,
-    /// A running source has listed its indexes.
-    pub is_listed: bool,
+    /// The names that a running source has listed, as the report shows them.
+    listed: BTreeSet<String>,
+    /// The indexes in Redis's files, whose definitions are not read.
+    unread: BTreeSet<String>,
+    /// How many more of those there are, whose names were not found.
+    unnamed_count: u64,
 }
 
 impl FoundIndexes {
@@ -37,15 +43,34 @@ impl FoundIndexes {
             Ok(_) | Err(ClientError::Refused { .. }) => return Ok(()),
             Err(error) => return Err(error),
         };
-        self.is_listed = true;
         for name in &names {
             let (Frame::Simple(name) | Frame::Bulk(name)) = name else { return Err(source.malformed()) };
+            self.listed.insert(shown_key(name));
             let info = source.try_call(&[b"FT.INFO", name])?.ok_or_else(|| "the source refuses FT.INFO".to_owned());
             if let Err(reason) = info.and_then(|info| words_of_info(name, &info)).and_then(|words| self.add(words)) {
                 self.left_out += &left_out(name, &reason);
             }
         }
         Ok(())
+    }
+
+    pub fn note_unread(&mut self, found: IndexNames) {
+        self.unread.extend(found.names);
+        // The primaries of a Redis Cluster all have the same indexes.
+        self.unnamed_count = self.unnamed_count.max(found.unnamed_count);
+    }
+
+    /// The lines of the report for the indexes that have no definition here.
+    fn report_left_out(&self) -> String {
+        const REASON: &str = "only an import from the running server can copy it";
+        let defined: BTreeSet<String> = self.definitions.iter().map(|index| shown_key(&index.words[0])).collect();
+        let names = self.unread.difference(&self.listed).filter(|name| !defined.contains(*name));
+        let mut text = self.left_out.clone();
+        text.extend(names.map(|name| format!("Left out the search index {name}: {REASON}.\n")));
+        if self.listed.is_empty() {
+            text += &counted("Also left out", self.unnamed_count as usize);
+        }
+        text
     }
 
     /// Of several definitions with one name, the first counts.
@@ -57,13 +82,13 @@ impl FoundIndexes {
 
     /// The report of a dry run.
     pub fn announce(&self) -> String {
-        counted("Ready to create", self.definitions.iter().len()) + &self.left_out
+        counted("Ready to create", self.definitions.iter().len()) + &self.report_left_out()
     }
 
     /// Creates the indexes and their aliases, and returns the report. Safe to repeat.
     pub fn create(&self, existing: Existing, target: &mut Target) -> Result<String, TransferError> {
         let mut call = |words: &[&[u8]]| target.call(0, words).map(|outcome| outcome.reply);
-        let (mut created_count, mut text) = (0, self.left_out.clone());
+        let (mut created_count, mut text) = (0, self.report_left_out());
         let is_taken = |message: &str| message == SearchError::IndexExists.to_string();
         for index in self.definitions.iter() {
             let name = &index.words[0][..];

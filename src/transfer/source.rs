@@ -18,6 +18,7 @@ use crate::client::{Access, ClientError, Connection, progress};
 use crate::config::{HostPort, Secret};
 use crate::files::temporary_file;
 use crate::protocol::Frame;
+use crate::rdb::file::IndexNames;
 use crate::slot::KeySlot;
 use crate::tls::{Connector, IdentityFiles};
 
@@ -116,7 +117,13 @@ impl Source<'_> {
 
     fn empty_dump(&self, address: &HostPort) -> Result<Dump, TransferError> {
         let file = temporary_file(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
-        Ok(Dump { name: address.to_string(), file, only_database: self.url.named_database, is_cut_off: false })
+        Ok(Dump {
+            name: address.to_string(),
+            file,
+            only_database: self.url.named_database,
+            is_cut_off: false,
+            unread_indexes: IndexNames::default(),
+        })
     }
 
     fn copy(&self, address: &HostPort) -> Result<Dump, TransferError> {

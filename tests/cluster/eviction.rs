@@ -358,3 +358,26 @@ fn nothing_is_evicted_below_the_feature_level_of_the_eviction_ops() {
     assert_eq!(try_write(&cluster, "key", 0..CAPACITY, &[]).last().unwrap().text(), OOM);
     assert_eq!(present(&cluster, "key", HOT), HOT.len());
 }
+
+#[test]
+fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
+    const DIMENSIONS: usize = 256;
+    // Each vector is in its hash and in the index.
+    let count = 10 * LIMIT as usize / (2 * 4 * DIMENSIONS);
+    for algorithm in ["FLAT 6", "HNSW 10 M 4 EF_CONSTRUCTION 8"] {
+        let cluster = start(1, "allkeys-lru", &[]);
+        let create =
+            format!("FT.CREATE i SCHEMA v VECTOR {algorithm} TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC L2");
+        assert_eq!(say(&cluster, &create.split(' ').collect::<Vec<_>>()), "OK");
+        // Any four ASCII characters are a finite number.
+        let vector = |number: usize| format!("{number:07}>").repeat(DIMENSIONS / 2);
+        let writes = (0..count).map(|number| vec!["HSET".into(), format!("k{number}"), "v".into(), vector(number)]);
+        assert!(run(&cluster, writes).iter().all(|reply| *reply == Reply::Integer(1)), "{algorithm}");
+        let (node, used) = (&cluster.nodes[0], || used_bytes(&cluster.nodes[0]));
+        let is_settled = || {
+            let found = node.ask(&["FT.SEARCH", "i", "*", "LIMIT", "0", "0"]).text();
+            found == node.ask(&["DBSIZE"]).text() && (LIMIT * 8 / 10..=LIMIT).contains(&used())
+        };
+        eventually(WAIT, || format!("{algorithm}: {} bytes", used()), is_settled);
+    }
+}

@@ -104,6 +104,37 @@ fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart
 }
 
 #[test]
+fn a_restarted_node_is_neither_ready_nor_given_leaderships_before_it_has_its_indexes() {
+    let mut cluster = three_groups(&[]);
+    check(&mut connect(&cluster.nodes[0]), &[(CREATE, "OK")]);
+    fill(&cluster, 20);
+    let halts = tempfile::tempdir().unwrap();
+    let halt = halts.path().join("index");
+    std::fs::write(&halt, "").unwrap();
+    let node = &mut cluster.nodes[2];
+    let leads = |node: &Node| {
+        node.ask(&["CLUSTER", "SLOTS"])
+            .items()
+            .iter()
+            .any(|range| range.items()[2].items()[1].text() == node.address().port().to_string())
+    };
+    eventually(LIMIT, || "the node leads".to_owned(), || leads(node));
+    node.stop();
+    node.set_environment("_KVORUM_HALTS", &halts.path().display().to_string());
+    node.start();
+    let (node, readiness) = (&cluster.nodes[2], |node: &Node| node.ask_http("/readyz/node"));
+    eventually(LIMIT, || readiness(node), || readiness(node).contains("building its search indexes"));
+    check(&mut connect(node), &[("FT.SEARCH i * LIMIT 0 0", "20")]);
+    assert!(!leads(node));
+
+    std::fs::remove_file(&halt).unwrap();
+    eventually(LIMIT, || readiness(node), || readiness(node).contains(" 200 ") && leads(node));
+    std::fs::write(&halt, "").unwrap();
+    check(&mut connect(&cluster.nodes[0]), &[("FT.CREATE j SCHEMA n NUMERIC", "OK")]);
+    assert!(readiness(node).contains(" 200 "), "a new index made a ready node unready");
+}
+
+#[test]
 fn definitions_are_altered_renamed_and_flushed() {
     let (cluster, mut client) = one_node(3);
     check(

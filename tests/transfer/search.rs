@@ -1,11 +1,11 @@
 //! The definitions of search indexes in backups and imports.
 
 use std::fs;
-use std::io::{BufReader, Write};
-use std::net::TcpListener;
+use std::io::{BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use super::following::commands;
-use super::tools::{fail, rdb, rdb_string, string_record, succeed};
+use super::tools::{fail, rdb, rdb_string, start_oracle, string_record, succeed};
 use crate::cluster::acl::check;
 use crate::cluster::harness::{Cluster, encode, read_reply};
 
@@ -44,6 +44,38 @@ fn an_index_that_cannot_be_created_is_named_and_a_damaged_list_is_refused() {
     fail(&cluster, &["import", "b.rdb"], "the search indexes in");
 }
 
+/// The state of Redis's search module. A word with digits only is a number, `.` a double, and any other a name.
+fn module_state(items: &str) -> Vec<u8> {
+    let item = |word: &str| match word.parse::<u8>() {
+        Ok(number) => vec![2, number],
+        Err(_) if word == "." => vec![4, 0, 0, 0, 0, 0, 0, 0, 0],
+        Err(_) => [vec![5], rdb_string(&format!("{word}\0"))].concat(),
+    };
+    // The id of `ft_index0`, version 2.
+    let start = [&[0xF7, 0x81][..], &0x7EDF_E29D_D7B1_D002_u64.to_be_bytes()].concat();
+    start.into_iter().chain(items.split(' ').flat_map(item)).chain([0]).collect()
+}
+
+#[test]
+fn the_indexes_in_a_file_of_redis_are_named() {
+    let cluster = Cluster::start(1, &[]);
+    let index = |name: &str, flags: u8| {
+        format!("{name} {flags} 2 title 0 1 0 0 0 . n 1 $.n 2 0 0 HASH 1 a: 0 1 language 0 0 . 0 0 1 alias")
+    };
+    let state = module_state(&format!("1 3 {} {} {}", index("first", 51), index("bare", 0), index("second", 51)));
+    let file = rdb(&[state, string_record("k", "v")].concat());
+    fs::write(cluster.directory().join("dump.rdb"), &file).unwrap();
+    let left_out = |name| format!("Left out the search index \"{name}\": only an import from the running server");
+    let report = succeed(&cluster, &["import", "dump.rdb"]);
+    assert!(report.contains(&left_out("first")) && report.contains(&left_out("second")), "{report}");
+    assert!(report.ends_with("Also left out 1 search index.\n") && report.lines().count() == 4, "{report}");
+
+    let log = commands("FT._CREATEIFNX second SCHEMA n NUMERIC");
+    fs::write(cluster.directory().join("appendonly.aof"), [&file[..], log.as_ref()].concat()).unwrap();
+    let report = succeed(&cluster, &["import", "appendonly.aof", "--replace"]);
+    assert!(report.contains(&left_out("first")) && !report.contains("second"), "{report}");
+}
+
 /// A reply to FT.INFO for an index of hashes with one tag field. `settings` are further names and values.
 fn info_reply(settings: &[&str]) -> Vec<u8> {
     let definition = encode(&[&["key_type", "HASH"], settings].concat());
@@ -78,4 +110,37 @@ fn the_indexes_of_a_running_redis_are_rebuilt_from_their_descriptions() {
     assert!(report.contains("Created 1 search index.\nLeft out the search index \"odd\": its FT.INFO"), "{report}");
     source.join().unwrap();
     check(&mut cluster.nodes[0].connect(), &[("HSET a t x|y ; FT.SEARCH plain @t:{y} NOCONTENT", "1 ; 1 a")]);
+}
+
+/// Relays a connection to a real Redis, and answers for the search module that this Redis lacks.
+fn relay_with_an_index(mut client: TcpStream, port: u16) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
+    let (mut from, mut to) = (server.try_clone()?, client.try_clone()?);
+    std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+    let mut buffer = [0; 4096];
+    while let count @ 1.. = client.read(&mut buffer)? {
+        match &buffer[..count] {
+            request if request == encode(&["FT._LIST"]) => client.write_all(&encode(&["plain"]))?,
+            request if request == encode(&["FT.INFO", "plain"]) => client.write_all(&info_reply(&[]))?,
+            request => server.write_all(request)?,
+        }
+    }
+    server.shutdown(std::net::Shutdown::Both)
+}
+
+#[test]
+fn a_migration_copies_the_indexes_which_then_follow_the_writes() {
+    let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
+    let (cluster, listener) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (url, port) = (format!("redis://{}", listener.local_addr().unwrap()), source.port());
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            std::thread::spawn(move || relay_with_an_index(client, port));
+        }
+    });
+    check(&mut source.connect(), &[("HSET a t x", "1")]);
+    assert!(succeed(&cluster, &["migrate", &url]).contains("Created 1 search index."));
+    check(&mut source.connect(), &[("HSET b t x|y", "1")]);
+    assert!(succeed(&cluster, &["migrate", &url, "--yes"]).contains("Cut over."));
+    check(&mut cluster.nodes[0].connect(), &[("FT.SEARCH plain @t:{x} NOCONTENT", "2 a b")]);
 }

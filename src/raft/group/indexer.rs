@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::clock::until_tick;
 use crate::keyspace::DIRTY_KEYS_MAX;
 use crate::raft::blocking::blocking;
+use crate::raft::failpoints;
 use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::Proposer;
 use crate::raft::indexing::{Cut, Cutter, Definitions, Indexes, Room};
@@ -105,6 +106,7 @@ impl Indexer {
             let (has_more, data_bytes, is_change) =
                 (cut.has_more, cut.data_bytes, indexing.indexes.is_changed_by(&cut));
             if is_change {
+                failpoints::before("index", self.group.id().0).await;
                 let shared = indexing.clone();
                 blocking(move || shared.indexes.enter(cut)).await.ok()?;
                 indexing.cut_entered.notify_waiters();

@@ -8,7 +8,6 @@ use super::format::{FileError, VALUE_BYTES_MAX};
 use crate::rdb::crc::extend_crc64;
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
-use crate::rdb::modules;
 
 const READ_BYTES_MAX: u64 = 64 << 10;
 
@@ -111,15 +110,9 @@ impl<R: Read> Cursor<R> {
             | kinds::STREAM_ACTIVE_TIMES
             | kinds::STREAM_PRODUCERS
             | kinds::STREAM_RELEASED => self.pass_stream(kind),
-            kinds::MODULE => self.pass_module_value().map(drop),
+            kinds::MODULE => self.length().and_then(|_| self.pass_module_items()),
             _ => Err(FileError::UnknownRecord { kind, offset: self.offset }),
         }
-    }
-
-    /// Passes a module's value, as `modules.rs` draws it, and returns the name of its type.
-    pub fn pass_module_value(&mut self) -> Result<String, FileError> {
-        let id = self.length()?;
-        self.pass_module_items().map(|()| modules::type_name(id))
     }
 
     pub fn pass_key_metadata(&mut self) -> Result<(), FileError> {

@@ -5,6 +5,7 @@
 //! | `format` | the layout, and what can be wrong with a file |
 //! | `reader`, `cursor` | reading a file record by record; finding the end of a value without decoding it |
 //! | `hashes` | the forms of a hash that the reader turns into the plain form |
+//! | `index_names` | the names of Redis's search indexes |
 //! | `writer` | writing a file in pieces |
 //! | `fuzzing` | the property that the fuzz target and the mutation test check |
 
@@ -12,6 +13,7 @@ mod cursor;
 mod format;
 mod fuzzing;
 mod hashes;
+mod index_names;
 mod reader;
 mod writer;
 
@@ -20,5 +22,6 @@ pub(crate) use cursor::Cursor;
 pub(crate) use format::shown_key;
 pub use format::{FileError, KEY_COUNT_FIELD};
 pub use fuzzing::check_any_bytes;
+pub use index_names::IndexNames;
 pub use reader::{FileReader, Record, StoredKey};
 pub use writer::{Checksum, KeyWriter, dumped_key, file_head, is_own_file, own_fields, payload_of, version_needed};

@@ -6,6 +6,7 @@ use std::io::Read;
 use super::cursor::{Cursor, Part};
 use super::format::{self, FileError, MAGIC_BYTES, VALUE_BYTES_MAX};
 use super::hashes::Templates;
+use super::index_names::{IndexNames, SEARCH_MODULE};
 use crate::clock::Timestamp;
 use crate::keyspace::types::hash::Field;
 use crate::keyspace::{AnyValue, HashSecret, MemberHasher, ValueType};
@@ -39,8 +40,10 @@ pub enum Record {
     },
     /// The source of a function library.
     Library(Vec<u8>),
-    /// State that this module keeps outside of keys, such as the definitions of search indexes.
+    /// State that this module keeps outside of keys.
     ModuleState(String),
+    /// The indexes of Redis's search module, whose definitions are not read.
+    SearchIndexes(IndexNames),
     Field {
         name: Vec<u8>,
         value: Vec<u8>,
@@ -126,7 +129,12 @@ impl<R: Read> FileReader<R> {
                     (name, value) => return Ok(Some(Record::Field { name, value })),
                 },
                 format::LIBRARY => return Ok(Some(Record::Library(cursor.string()?))),
-                format::MODULE_STATE => return Ok(Some(Record::ModuleState(cursor.pass_module_value()?))),
+                format::MODULE_STATE => {
+                    return Ok(Some(match modules::type_name(cursor.length()?) {
+                        module if module == SEARCH_MODULE => Record::SearchIndexes(IndexNames::read(cursor)?),
+                        module => cursor.pass_module_items().map(|()| Record::ModuleState(module))?,
+                    }));
+                }
                 format::END if self.version < Version::CHECKSUMMED => return Ok(None),
                 format::END => {
                     let (computed, stored) = (cursor.checksum, u64::from_le_bytes(cursor.array()?));

@@ -114,6 +114,11 @@ impl<'a> Applier<'a> {
                     database = parse_integer(&value).and_then(|number| number.try_into().ok()).unwrap_or(0);
                 }
                 Record::ModuleState(module) => tracing::warn!(module, "the state of this module is not copied"),
+                Record::SearchIndexes(found) => {
+                    for name in found.names {
+                        tracing::warn!(name, "a snapshot does not carry this search index; `kvorum migrate` copies it");
+                    }
+                }
                 // `check_snapshot` has refused foreign keys.
                 Record::Field { .. } | Record::ForeignKey { .. } => (),
             }

@@ -24,7 +24,11 @@ pub fn check_snapshot(source: &mut impl BufRead) -> Result<(), LinkError> {
     read_snapshot(source, Values::PassedOver, |record| match record {
         Record::Key(key) if key.database >= DATABASE_COUNT as u64 => Err(ReplayError::Database(key.database).into()),
         Record::ForeignKey { name, type_name, .. } => Err(ReplayError::ForeignKey { key: name, type_name }.into()),
-        Record::Key(_) | Record::Library(_) | Record::ModuleState(_) | Record::Field { .. } => Ok(()),
+        Record::Key(_)
+        | Record::Library(_)
+        | Record::ModuleState(_)
+        | Record::SearchIndexes(_)
+        | Record::Field { .. } => Ok(()),
     })
 }
 
