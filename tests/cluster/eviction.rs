@@ -381,3 +381,15 @@ fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
         eventually(WAIT, || format!("{algorithm}: {} bytes", used()), is_settled);
     }
 }
+
+#[test]
+fn a_large_value_outside_an_index_evicts_nothing_while_there_is_room() {
+    let cluster = start(1, "allkeys-lru", &[]);
+    assert_eq!(say(&cluster, &["FT.CREATE", "i", "PREFIX", "1", "d", "SCHEMA", "t", "TEXT"]), "OK");
+    let words = |number| (0..20).map(|word| format!("w{number}x{word} ")).collect();
+    run(&cluster, (0..50).map(|number| vec!["HSET".into(), format!("d{number}"), "t".into(), words(number)]));
+    assert_eq!(say(&cluster, &["FT.SEARCH", "i", "*", "LIMIT", "0", "0"]), "50");
+    assert_eq!(say(&cluster, &["SET", "large", &"x".repeat(LIMIT as usize / 4)]), "OK");
+    assert_eq!(say(&cluster, &["SET", "small", "x"]), "OK");
+    assert_eq!(present(&cluster, "d", 0..50), 50);
+}

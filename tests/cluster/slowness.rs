@@ -169,3 +169,19 @@ fn reads_go_on_and_a_write_is_answered_while_both_followers_sync_slowly() {
 fn reads_without_a_lease_go_on_while_all_disks_sync_slowly() {
     check_reads_go_on("read-index", &[0, 1, 2]);
 }
+
+#[test]
+fn a_search_that_must_log_an_expiry_behind_long_work_is_answered() {
+    let Some(cluster) = start_with_failpoints(1, &PLAIN) else { return };
+    let (node, search) = (&cluster.nodes[0], "FT.SEARCH i * NOCONTENT");
+    assert_eq!(say(node, &format!("FT.CREATE i SCHEMA t TAG;HSET a t x;HSET b t x;{search}")), "2 a b");
+    assert_eq!(say(node, "PEXPIRE a 1000"), "1");
+    let work = LongWork::at(node);
+    let write = send(node, "SET k w");
+    work.wait_until_begun();
+    std::thread::sleep(Duration::from_secs(1));
+    let searching = send(node, search);
+    std::thread::sleep(LONG_WORK);
+    drop(work);
+    assert_eq!([write, searching].map(last_reply), ["OK", "1 b"]);
+}

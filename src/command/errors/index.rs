@@ -49,4 +49,6 @@ pub enum IndexError {
     MixedTransaction,
     #[error("ERR a transaction may hold at most {0} searches")]
     TooManySearches(usize),
+    #[error("OOM there is no room to build the index; delete keys, raise maxmemory, or drop the index without DD")]
+    NoRoom,
 }

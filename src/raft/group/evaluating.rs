@@ -112,7 +112,7 @@ impl Proposer {
             return true;
         }
         if self.evictor.memory.limit_bytes() > 0 || evictions.bytes > 0 {
-            self.evictor.proposed(evictions, self.state.index_footprint.scale().up(growth_bytes));
+            self.evictor.proposed(evictions, self.state.index_footprint.growth(growth_bytes));
             self.room.note_unannounced(growth_bytes);
         }
         parts.insert(0, Submission::unanswered(ops));

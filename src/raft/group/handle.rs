@@ -371,8 +371,12 @@ impl Group {
     /// Logs the group's time with an op that has no effect. Waits at most `STAMP_WAIT_MAX`, and returns true if the op
     /// is known to be committed.
     pub(crate) async fn stamp(&self) -> bool {
-        let outcome = tokio::time::timeout(STAMP_WAIT_MAX, self.submit(chunk_without_effect())).await;
-        matches!(outcome, Ok(ChunkOutcome::Replied { .. }))
+        tokio::time::timeout(STAMP_WAIT_MAX, self.await_stamp()).await.unwrap_or(false)
+    }
+
+    /// Like [`Self::stamp`], but waits for the outcome.
+    pub(super) async fn await_stamp(&self) -> bool {
+        matches!(self.submit(chunk_without_effect()).await, ChunkOutcome::Replied { .. })
     }
 
     /// Commits an entry that is synced in every fsync mode. A replica that has acknowledged it has all earlier entries

@@ -24,6 +24,8 @@ pub(crate) enum IndexFailure {
     StillIndexing,
     /// The backfill is paused for lack of memory.
     OutOfMemory,
+    /// A document is due, and the log has no space to say so.
+    DiskFull,
 }
 
 /// One index of one replica, as of its last cut.
@@ -104,7 +106,12 @@ impl Group {
                     return Err(IndexFailure::StillIndexing);
                 }
                 Lack::Stamp(at) if self.state.stamp() < at => {
-                    if self.refuses_expiry() || !self.stamp().await {
+                    if self.refuses_expiry() {
+                        return Err(IndexFailure::DiskFull);
+                    }
+                    // A slow commit is no outage, so this waits for as long as a write would.
+                    let stamped = tokio::time::timeout_at(deadline, self.await_stamp()).await;
+                    if !stamped.map_err(|_| IndexFailure::StillIndexing)? {
                         return Err(IndexFailure::NotDone);
                     }
                     indexing.cut_wanted.notify_one();

@@ -15,7 +15,7 @@ use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
 use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::Proposer;
-use crate::raft::indexing::{Cut, Cutter, Definitions, Indexes, Room};
+use crate::raft::indexing::{Cut, Cutter, Definitions, Indexes, Room, Sizes};
 
 const TICK: Duration = Duration::from_millis(100);
 /// How long writes gather for one cut, unless a search or the proposer waits for them.
@@ -26,9 +26,10 @@ const BACKLOG_KEYS_MAX: usize = DIRTY_KEYS_MAX / 8;
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;
 /// With a memory limit, the backlog and one cut's backfill are each at most this part of the limit.
 const STEP_PART: u64 = 64;
-/// A backfill goes on until the node is above its limit by this part. A node that was full before a restart is a little
-/// above its limit, and must be able to build its indexes again.
+/// A backfill goes on until the node is above its limit by this part, and by this many bytes. A node that was full before
+/// a restart is a little above its limit, takes some writes before its backfills begin, and must be able to finish them.
 const EXCESS_PART: u64 = 32;
+const EXCESS_BYTES: u64 = 16 << 20;
 /// A backfill counts as paused when evictions have made no room for this long.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Searches that run at once in one replica. Each takes a thread.
@@ -112,7 +113,7 @@ impl Indexer {
                 indexing.cut_entered.notify_waiters();
                 indexing.upkeep_due.notify_one();
             }
-            state.index_footprint.note(indexing.indexes.bytes(), data_bytes);
+            state.index_footprint.note(self.sizes(data_bytes));
             if is_change && self.group.memory.is_active() {
                 self.group.memory.refresh();
             }
@@ -144,9 +145,20 @@ impl Indexer {
         Some(cut.unwrap_or_else(|| take(&Definitions::new())))
     }
 
+    /// § Unless any key may be evicted, the room that a backfill still needs counts as used. Writes would take it
+    /// otherwise, and the index of a full node could never be built again.
+    fn sizes(&self, data_bytes: u64) -> Sizes {
+        let (memory, indexes) = (&self.group.memory, &self.group.indexing.indexes);
+        let backlog_bytes_max = backlog_bytes_max(memory.limit_bytes());
+        let sizes = Sizes { index_bytes: indexes.bytes(), reserved_bytes: 0, data_bytes, backlog_bytes_max };
+        let may_refuse = memory.limit_bytes() > 0 && memory.policy().is_none_or(|policy| policy.is_volatile);
+        if may_refuse { sizes.reserving(indexes.bytes_to_come()) } else { sizes }
+    }
+
     fn room(&mut self) -> Room {
-        let limit_bytes = self.group.memory.limit_bytes();
-        if limit_bytes == 0 || self.group.memory.used_bytes().saturating_sub(limit_bytes) <= limit_bytes / EXCESS_PART {
+        let (memory, limit_bytes) = (&self.group.memory, self.group.memory.limit_bytes());
+        let excess_bytes = || memory.used_bytes().saturating_sub(memory.reserved_bytes().saturating_add(limit_bytes));
+        if limit_bytes == 0 || excess_bytes() <= limit_bytes / EXCESS_PART + EXCESS_BYTES {
             self.full_since = None;
             return Room::Bytes(step_bytes(limit_bytes));
         }
@@ -161,7 +173,7 @@ impl Proposer {
         let backlog = self.state.keyspace.index_backlog();
         backlog.key_count > 0
             && (backlog.key_count >= BACKLOG_KEYS_MAX
-                || backlog.bytes as u64 >= step_bytes(self.evictor.memory.limit_bytes()).min(BACKLOG_BYTES_MAX))
+                || backlog.bytes as u64 >= backlog_bytes_max(self.evictor.memory.limit_bytes()))
     }
 
     /// Waits until the indexer has taken the dirty keys, or the leadership changes.
@@ -176,6 +188,10 @@ impl Proposer {
             }
         }
     }
+}
+
+fn backlog_bytes_max(limit_bytes: u64) -> u64 {
+    step_bytes(limit_bytes).min(BACKLOG_BYTES_MAX)
 }
 
 fn step_bytes(limit_bytes: u64) -> u64 {

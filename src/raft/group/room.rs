@@ -73,8 +73,7 @@ impl Proposer {
         let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
         let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
         let written: u64 = submissions.iter().map(growth_of).sum();
-        let mut growth =
-            self.state.index_footprint.scale().up(written - submissions.iter().map(replaced_by).sum::<u64>());
+        let mut growth = self.state.index_footprint.growth(written - submissions.iter().map(replaced_by).sum::<u64>());
         let room =
             if growth == 0 { Room::Made(self.step(leadership)) } else { self.make_room(leadership, growth).await };
         self.evictor.memory.want(&self.evictor.account, 0);
@@ -122,7 +121,7 @@ impl Proposer {
         if !self.keeps_memory_limit() {
             return Some(Evictions::default());
         }
-        let room = self.make_room(leadership, self.state.index_footprint.scale().up(request_bytes)).await;
+        let room = self.make_room(leadership, self.state.index_footprint.growth(request_bytes)).await;
         self.evictor.memory.want(&self.evictor.account, 0);
         match room {
             Room::Made(evictions) => Some(evictions),

@@ -72,6 +72,8 @@ pub(super) struct Extent {
     pub stale: SlotSet,
     pub stale_bucket_count: usize,
     pub is_paused: bool,
+    /// While a new index is being built: how many keys its backfill has passed, and how many there are.
+    pub progress: Option<(u64, u64)>,
 }
 
 /// What the indexer remembers from one cut to the next.
@@ -87,6 +89,8 @@ struct Tracked {
     stale: BTreeSet<KeySlot>,
     /// The stale bucket whose backfill is under way, and the hash at which that goes on.
     begun: Option<(KeySlot, u32)>,
+    /// The keys that the first backfill has passed; `None` once that is complete.
+    passed_count: Option<u64>,
 }
 
 /// What one index's backfill may still do in this cut.
@@ -129,6 +133,7 @@ impl Cutter {
                 stale: tracked.stale.iter().map(|key_slot| key_slot.slot()).collect(),
                 stale_bucket_count: tracked.stale.len(),
                 is_paused: !has_room && room == Room::Lacking,
+                progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
             };
             let (definition, ledger) = (tracked.definition.clone(), tracked.ledger.clone());
             cut.parts.push(IndexCut { id: *id, definition, ledger, cleared, removed, records, extent });
@@ -144,6 +149,7 @@ impl Cutter {
                 ledger: Arc::new(Ledger::new(definition, keyspace.member_hasher())),
                 stale: owned.iter().flat_map(Slot::key_slots).collect(),
                 begun: None,
+                passed_count: Some(0),
             });
         }
         keyspace.set_indexed_prefixes(definitions.values().flat_map(|one| one.prefixes.clone()).collect());
@@ -218,6 +224,7 @@ impl Tracked {
                     left.bytes = left.bytes.saturating_sub(kept.memory_bytes() as u64);
                     records.push(kept);
                 }
+                self.passed_count = self.passed_count.map(|count| count + 1);
                 true
             });
             if let Some(hash) = stopped {
@@ -226,6 +233,7 @@ impl Tracked {
             }
             self.stale.remove(&key_slot);
         }
+        self.passed_count.take_if(|_| self.stale.is_empty());
         has_room
     }
 }

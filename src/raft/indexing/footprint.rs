@@ -3,6 +3,9 @@
 //! § The indexes follow the data with a delay. If only their present size counted, writes would outrun the limit, and
 //! the evictor would go on evicting until a cut had removed its first victims. So every change of the data since the
 //! last cut counts with the index bytes that it is expected to add or free, by the ratio of index to data.
+//!
+//! § Growth is scaled only up to the size of the indexer's backlog, beyond which writes wait for a cut. Whatever is
+//! added beyond that is most likely not indexed, and scaling it would evict a whole cache for one large value.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -17,8 +20,17 @@ const RATIO_MAX: u64 = 8;
 pub(crate) struct Footprint {
     /// Also read without the lock, so that a replica without an index takes none.
     index_bytes: AtomicU64,
-    /// The size of the keyspace at the last cut that has entered the indexes.
-    data_bytes: Mutex<u64>,
+    noted: Mutex<Sizes>,
+}
+
+/// A replica's sizes at the last cut that has entered its indexes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sizes {
+    pub index_bytes: u64,
+    /// The room that is kept for the indexes that are being built.
+    pub reserved_bytes: u64,
+    pub data_bytes: u64,
+    pub backlog_bytes_max: u64,
 }
 
 /// How many bytes of data and index there are for each byte of data.
@@ -26,37 +38,58 @@ pub(crate) struct Footprint {
 pub(crate) struct Scale(u64);
 
 impl Footprint {
-    pub fn note(&self, index_bytes: u64, data_bytes: u64) {
-        let mut noted = self.data_bytes.lock();
-        *noted = data_bytes;
-        self.index_bytes.store(index_bytes, Relaxed);
+    pub fn note(&self, sizes: Sizes) {
+        let mut noted = self.noted.lock();
+        *noted = sizes;
+        self.index_bytes.store(sizes.index_bytes, Relaxed);
     }
 
     /// The size of data and indexes, once the indexes have followed the keyspace to `data_bytes`.
     pub fn used_bytes(&self, data_bytes: u64) -> u64 {
-        let Some((index_bytes, noted_bytes)) = self.read() else { return data_bytes };
-        let change = Scale::of(index_bytes, noted_bytes).up(data_bytes.abs_diff(noted_bytes));
-        let used = index_bytes + noted_bytes;
-        if data_bytes >= noted_bytes { used + change } else { used.saturating_sub(change).max(data_bytes) }
+        let Some(noted) = self.read() else { return data_bytes };
+        let used = noted.index_bytes + noted.reserved_bytes + noted.data_bytes;
+        match data_bytes.checked_sub(noted.data_bytes) {
+            Some(added) => used + noted.growth(added),
+            None => used.saturating_sub(noted.scale().up(noted.data_bytes - data_bytes)).max(data_bytes),
+        }
+    }
+
+    /// The memory that this much new data is expected to take with its share of the indexes.
+    pub fn growth(&self, data_bytes: u64) -> u64 {
+        self.read().map_or(data_bytes, |noted| noted.growth(data_bytes))
     }
 
     pub fn scale(&self) -> Scale {
-        self.read().map_or(Scale(UNIT), |(index_bytes, data_bytes)| Scale::of(index_bytes, data_bytes))
+        self.read().map_or(Scale(UNIT), Sizes::scale)
     }
 
-    fn read(&self) -> Option<(u64, u64)> {
-        (self.index_bytes.load(Relaxed) > 0).then(|| {
-            let data_bytes = self.data_bytes.lock();
-            (self.index_bytes.load(Relaxed), *data_bytes)
-        })
+    pub fn reserved_bytes(&self) -> u64 {
+        self.read().map_or(0, |noted| noted.reserved_bytes)
+    }
+
+    fn read(&self) -> Option<Sizes> {
+        (self.index_bytes.load(Relaxed) > 0).then(|| *self.noted.lock())
+    }
+}
+
+impl Sizes {
+    /// Keeps room for this many bytes, as far as they are plausible for the data.
+    pub fn reserving(self, bytes: u64) -> Self {
+        Self { reserved_bytes: bytes.min(RATIO_MAX * self.data_bytes), ..self }
+    }
+
+    fn scale(self) -> Scale {
+        let ratio = ((self.index_bytes + self.reserved_bytes) * UNIT).checked_div(self.data_bytes).unwrap_or(0);
+        Scale(UNIT + ratio.min(RATIO_MAX * UNIT))
+    }
+
+    fn growth(self, data_bytes: u64) -> u64 {
+        let scaled = data_bytes.min(self.backlog_bytes_max);
+        self.scale().up(scaled).saturating_add(data_bytes - scaled)
     }
 }
 
 impl Scale {
-    fn of(index_bytes: u64, data_bytes: u64) -> Self {
-        Self(UNIT + (index_bytes * UNIT).checked_div(data_bytes).unwrap_or(0).min(RATIO_MAX * UNIT))
-    }
-
     /// The memory of this much data with its share of the indexes.
     pub fn up(self, data_bytes: u64) -> u64 {
         data_bytes.saturating_mul(self.0) / UNIT
@@ -72,6 +105,10 @@ impl Scale {
 mod tests {
     use super::*;
 
+    fn sizes(index_bytes: u64, data_bytes: u64) -> Sizes {
+        Sizes { index_bytes, reserved_bytes: 0, data_bytes, backlog_bytes_max: 1000 }
+    }
+
     #[test]
     fn changes_since_the_last_cut_count_with_their_share_of_the_index() {
         let footprint = Footprint::default();
@@ -79,16 +116,24 @@ mod tests {
             (footprint.used_bytes(700), footprint.scale().up(700), footprint.scale().down(700)),
             (700, 700, 700)
         );
-        footprint.note(1500, 1000);
+        footprint.note(sizes(1500, 1000));
         assert_eq!([1000, 1200, 800, 0].map(|bytes| footprint.used_bytes(bytes)), [2500, 3000, 2000, 0]);
         let scale = footprint.scale();
         assert!((0..1000).all(|bytes| scale.up(scale.down(bytes)) >= bytes), "victims cover what was asked for");
     }
 
     #[test]
+    fn reserved_room_counts_like_the_index_that_will_take_it() {
+        let footprint = Footprint::default();
+        footprint.note(sizes(100, 1000).reserving(1400));
+        assert_eq!([1000, 1200].map(|bytes| footprint.used_bytes(bytes)), [2500, 3000]);
+    }
+
+    #[test]
     fn the_fixed_cost_of_an_empty_index_is_not_multiplied() {
         let footprint = Footprint::default();
-        footprint.note(100_000, 10);
+        footprint.note(sizes(100_000, 10));
         assert_eq!(footprint.used_bytes(1010), 100_010 + 1000 * (1 + RATIO_MAX));
+        assert_eq!(footprint.growth(50_000), 50_000 + 1000 * RATIO_MAX, "only a backlog's worth is scaled");
     }
 }

@@ -148,6 +148,15 @@ impl Indexes {
         self.statuses.lock().values().map(|status| status.bytes).sum()
     }
 
+    /// What the indexes that are being built are expected to add, judging by the keys that their backfills have passed.
+    pub fn bytes_to_come(&self) -> u64 {
+        let to_come = |status: &Status| {
+            let (passed, total) = status.view.extent.progress.filter(|_| status.stats.documents > 0)?;
+            status.bytes.saturating_mul(total.saturating_sub(passed)).checked_div(passed)
+        };
+        self.statuses.lock().values().filter_map(to_come).fold(0, u64::saturating_add)
+    }
+
     fn publish(&self, held: &BTreeMap<IndexId, Held>) {
         let status_of = |Held { index, ledger, view, .. }: &Held| Status {
             view: *view,

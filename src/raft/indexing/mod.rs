@@ -21,5 +21,5 @@ mod tests;
 
 pub(crate) use content::KeyContent;
 pub(crate) use cut::{Cut, Cutter, Definitions, IndexId, Room};
-pub(crate) use footprint::Footprint;
+pub(crate) use footprint::{Footprint, Sizes};
 pub(crate) use indexes::{Indexes, Lack, Need};

@@ -340,6 +340,19 @@ fn a_backfill_without_room_pauses_and_goes_on_later() {
 }
 
 #[test]
+fn a_backfill_tells_how_much_room_it_still_needs() {
+    let mut replica = Replica::new();
+    replica.write((0..4000).map(|number| format!("HSET h:{{a}}{number} t red n {number}")));
+    replica.toggle(HASHES);
+    replica.cut(AMPLE);
+    let expected = replica.indexes.bytes() + replica.indexes.bytes_to_come();
+    replica.catch_up(AMPLE);
+    let bytes = replica.indexes.bytes();
+    assert!((bytes * 3 / 4..bytes * 2).contains(&expected), "{expected} bytes were expected of {bytes}");
+    assert_eq!(replica.indexes.bytes_to_come(), 0);
+}
+
+#[test]
 fn too_many_dirty_keys_make_their_bucket_stale() {
     let mut replica = Replica::with_index(HASHES);
     let position = replica.next_position();

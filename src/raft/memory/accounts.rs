@@ -154,6 +154,11 @@ impl MemoryAccounts {
         self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
     }
 
+    /// The part of [`Self::used_bytes`] that is only kept free for the search indexes that are being built.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.books.lock().accounts.values().map(|(account, _)| account.state.index_footprint.reserved_bytes()).sum()
+    }
+
     /// Half of `maxmemory-clients`, because the reply of a transaction or script is copied once.
     pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
         Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)

@@ -125,7 +125,8 @@ pub(super) async fn search_group(
         }
         (Err(IndexFailure::NotDone), _) => Err(Failure::NotDone),
         (Err(IndexFailure::OutOfMemory | IndexFailure::StillIndexing), Some(id)) => report_backfill(group, id, &wanted),
-        (Err(IndexFailure::OutOfMemory), None) => Err(WireError::OutOfMemory.into()),
+        (Err(IndexFailure::DiskFull), _) => Err(WireError::DiskFull.into()),
+        (Err(IndexFailure::OutOfMemory), None) => Err(WireError::from(IndexError::NoRoom).into()),
         (Err(IndexFailure::StillIndexing), None) => Err(WireError::from(IndexError::StillIndexing).into()),
     }
 }
