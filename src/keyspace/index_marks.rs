@@ -67,6 +67,37 @@ impl IndexMarks {
         let marked = Marked { prefixes: Vec::new(), dirty: HashMap::with_hasher(hasher), stale: BTreeSet::new() };
         Self { marked: Mutex::new(marked), count: 0.into(), dirty_count: 0.into(), dirty_bytes: 0.into() }
     }
+
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.marked.lock().covers(key)
+    }
+
+    /// § The caller holds the bucket's lock.
+    pub fn mark_dirty(&self, record: &Record, key_slot: KeySlot) {
+        let (mut marked, key) = (self.marked.lock(), record.key());
+        if !marked.covers(key) {
+            return;
+        }
+        if !marked.dirty.contains_key(key) {
+            let bytes = self.dirty_bytes.load(Relaxed);
+            if marked.dirty.len() < DIRTY_KEYS_MAX && bytes < DIRTY_BYTES_MAX {
+                marked.dirty.insert(Key::from_slice(key), key_slot);
+                self.dirty_count.store(marked.dirty.len(), Relaxed);
+                self.dirty_bytes.store(bytes + record.memory_bytes().min(key.len() + VALUE_BYTES_MAX), Relaxed);
+            } else {
+                marked.stale.insert(key_slot);
+            }
+        }
+        self.count.fetch_add(1, Release);
+    }
+}
+
+impl Backlog {
+    /// Whether the indexer has to catch up before defragmentation marks more keys. These limits are above those at which
+    /// writes wait, so that writes cannot starve a pass, and well below those at which buckets turn stale.
+    pub fn holds_up_defragmentation(self) -> bool {
+        self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= DIRTY_BYTES_MAX / 6
+    }
 }
 
 impl Keyspace {
@@ -128,22 +159,15 @@ impl Bucket {
 
     /// A bucket that is not owned needs no marks, because it turns stale when it becomes owned.
     pub(super) fn mark_dirty(&self, record: &Record) {
-        let (marks, key) = (&self.context.index_marks, record.key());
-        let mut marked = marks.marked.lock();
-        let candidates = &marked.prefixes[..marked.prefixes.partition_point(|prefix| **prefix <= *key)];
-        if self.state != SlotState::Owned || !candidates.last().is_some_and(|prefix| key.starts_with(prefix)) {
-            return;
+        if self.state == SlotState::Owned {
+            self.context.index_marks.mark_dirty(record, self.key_slot);
         }
-        if !marked.dirty.contains_key(key) {
-            let bytes = marks.dirty_bytes.load(Relaxed);
-            if marked.dirty.len() < DIRTY_KEYS_MAX && bytes < DIRTY_BYTES_MAX {
-                marked.dirty.insert(Key::from_slice(key), self.key_slot);
-                marks.dirty_count.store(marked.dirty.len(), Relaxed);
-                marks.dirty_bytes.store(bytes + record.memory_bytes().min(key.len() + VALUE_BYTES_MAX), Relaxed);
-            } else {
-                marked.stale.insert(self.key_slot);
-            }
-        }
-        marks.count.fetch_add(1, Release);
+    }
+}
+
+impl Marked {
+    fn covers(&self, key: &[u8]) -> bool {
+        let candidates = &self.prefixes[..self.prefixes.partition_point(|prefix| **prefix <= *key)];
+        candidates.last().is_some_and(|prefix| key.starts_with(prefix))
     }
 }

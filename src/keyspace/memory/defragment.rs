@@ -3,9 +3,10 @@
 //! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
 //! that are written during a pass may be visited twice or not at all.
 
-use crate::keyspace::memory::relocation::Relocation;
-use crate::keyspace::storage::Bucket;
+use crate::keyspace::memory::relocation::{Relocation, STEP_BYTES};
+use crate::keyspace::storage::{Bucket, INDEXED};
 use crate::keyspace::store::Keyspace;
+use crate::keyspace::terms::SlotState;
 
 /// Where a pass goes on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -62,6 +63,8 @@ impl Bucket {
     /// Goes on in this database until the step is over; true if the database is done.
     fn defragment(&mut self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
         let first = self.table_of(cursor.hash);
+        let is_indexed = *self.hooks.get_mut() & INDEXED != 0 && self.state == SlotState::Owned;
+        let marks = Some(&self.context.index_marks).filter(|_| is_indexed);
         for reference in &mut self.tables[first..] {
             // An export shares it.
             let Some(table) = relocation.relocate_arc(&mut reference.table) else { continue };
@@ -76,7 +79,14 @@ impl Bucket {
                 if record.hash != cursor.hash {
                     *cursor = DefragmentCursor::at(cursor.key_slot, cursor.database, record.hash);
                 }
-                if !record.relocate(relocation, &mut cursor.element) {
+                let marks = marks.filter(|marks| record.memory_bytes() <= STEP_BYTES && marks.covers(record.key()));
+                relocation.is_at_document = marks.is_some();
+                let (moved_bytes, is_done) =
+                    (relocation.moved_bytes(), record.relocate(relocation, &mut cursor.element));
+                if let Some(marks) = marks.filter(|_| relocation.moved_bytes() > moved_bytes) {
+                    marks.mark_dirty(record, self.key_slot);
+                }
+                if !is_done {
                     return false;
                 }
                 (cursor.done, cursor.element) = (cursor.done + 1, ElementCursor::default());

@@ -81,3 +81,24 @@ fn what_an_export_shares_stays_where_it_is() {
     }
     assert_eq!(newer.tables()[0].changes_since(&older.tables()[0]).map(<[u32]>::len), Some(1));
 }
+
+#[test]
+fn a_document_moves_although_an_index_shares_it_and_is_marked_for_that_index() {
+    let keyspace = keyspace_with(|bucket| {
+        for (number, bytes) in (0..30).zip([1000, 10_000].into_iter().cycle()) {
+            let key = format!("{{t}}{number}");
+            let created = bucket.update_collection(key.as_bytes(), Timestamp(0), ValueType::List, &mut |mut list| {
+                *list.part_mut(0) = (0..3).map(|_| vec![7; bytes]).collect();
+                list
+            });
+            assert_eq!(created, Ok(()));
+        }
+    });
+    let keep = |number| keyspace.keep(KeySlot::of_key(b"t"), format!("{{t}}{number}").as_bytes(), ValueType::List);
+    let _kept: Vec<_> = (0..30).map(keep).collect();
+    let before = (keyspace.digest(), keyspace.counters());
+    assert!(pass(&keyspace).0 < keyspace.bytes() / 10);
+    keyspace.set_indexed_prefixes(vec!["{t}".into()]);
+    assert!(pass(&keyspace).0 > keyspace.bytes() / 2);
+    assert_eq!((keyspace.take_marks().dirty.len(), (keyspace.digest(), keyspace.counters())), (30, before));
+}

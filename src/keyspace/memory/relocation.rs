@@ -5,6 +5,7 @@
 //! either full or empty, and the fuller the pages were, the less has been copied.
 //!
 //! § Nothing that is shared moves. A slot move recognises unchanged data by its address, and a copy would save nothing.
+//! The exception is a document of a search index: it is marked as changed, so that the index lets go of the old copy.
 
 use std::collections::HashSet;
 use std::hash::BuildHasherDefault;
@@ -17,7 +18,7 @@ use crate::keyspace::memory::size_class::ARC_BYTES;
 /// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own.
 const PAGE_BYTES: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
 /// § The work of one step, and the most that is copied under a bucket's lock at once.
-const STEP_BYTES: usize = 256 << 10;
+pub(super) const STEP_BYTES: usize = 256 << 10;
 /// Looking at an allocation and moving it take about as long as copying this many bytes, beside its own.
 const LOOK_BYTES: usize = 64;
 const MOVE_BYTES: usize = 256;
@@ -30,6 +31,8 @@ pub struct Relocation {
     work_bytes: usize,
     moved_bytes: u64,
     large: Large,
+    /// The record at hand is a document, which moves although the indexes share it.
+    pub(super) is_at_document: bool,
     /// Unit tests run on another allocator, whose pages say nothing.
     #[cfg(test)]
     pub(in crate::keyspace) moves_everything: bool,
@@ -106,17 +109,33 @@ impl Relocation {
         Arc::get_mut(arc)
     }
 
+    /// Like `relocate_arc`, and moves the vector's items too.
+    pub(in crate::keyspace) fn relocate_node<'a, T: Clone>(
+        &mut self,
+        node: &'a mut Arc<Vec<T>>,
+    ) -> Option<&'a mut Vec<T>> {
+        if self.is_at_document && Arc::strong_count(node) > 1 {
+            let mut copy = Vec::with_capacity(node.capacity());
+            copy.extend_from_slice(node);
+            self.note_moved(span_of(&copy[..]));
+            *node = Arc::new(copy);
+        }
+        let items = self.relocate_arc(node)?;
+        self.relocate_vec(items);
+        Some(items)
+    }
+
     pub(in crate::keyspace) fn relocate_slice(&mut self, slice: &mut Arc<[u8]>) {
         // The address comes first: the reference count is in memory that would have to be fetched.
         let (address, bytes) = arc_span(slice);
-        if self.should_move(address, bytes) && Arc::strong_count(slice) == 1 {
+        if self.should_move(address, bytes) && (self.is_at_document || Arc::strong_count(slice) == 1) {
             *slice = Arc::from(&slice[..]);
             self.note_moved(arc_span(slice));
         }
     }
 
     pub(in crate::keyspace) fn relocate_bytes(&mut self, bytes: &mut Bytes) {
-        if bytes.len() <= STEP_BYTES && bytes.is_unique() {
+        if bytes.len() <= STEP_BYTES && (self.is_at_document || bytes.is_unique()) {
             self.relocate(bytes, bytes_span, |bytes| Bytes::copy_from_slice(bytes));
         }
     }

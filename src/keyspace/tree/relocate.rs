@@ -11,12 +11,10 @@ impl Tree {
             Node::Empty => (),
             Node::Leaf(leaf) => relocation.relocate_slice(&mut leaf.0),
             Node::Single(element) => {
-                let element = relocation.relocate_arc(element)?;
-                relocation.relocate_vec(element);
+                relocation.relocate_node(element)?;
             }
             Node::Inner(children) => {
-                let children = relocation.relocate_arc(children)?;
-                relocation.relocate_vec(children);
+                let children = relocation.relocate_node(children)?;
                 let mut start = 0;
                 for child in children {
                     let end = start + child.len;

@@ -59,7 +59,8 @@ impl Pass {
             let mut goes_on = true;
             loop {
                 let rests = Instant::now() + work_time(pace, paused.elapsed());
-                while goes_on && Instant::now() < rests {
+                while goes_on && Instant::now() < rests && !group.keyspace().index_backlog().holds_up_defragmentation()
+                {
                     goes_on = group.keyspace().defragment(&mut cursor, &mut relocation);
                 }
                 paused = Instant::now();
