@@ -20,6 +20,9 @@ pub(crate) enum SearchError {
     Timeout,
     #[error("Limit exceeded: at most {max} {what}")]
     Limit { what: &'static str, max: usize },
+    /// Never sent to a client: the query is repeated with more room. The number is an estimate.
+    #[error("The results need {0} bytes")]
+    NeedsRoom(usize),
     #[error("{0} is not supported")]
     Unsupported(String),
     #[error("Syntax error at offset {offset} near {near}")]

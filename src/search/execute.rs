@@ -19,6 +19,8 @@ use crate::slot::SlotSet;
 
 /// Ranking collects at least this many matches beyond the wanted ones before it drops the worst.
 const SPARE_CANDIDATES_MIN: usize = 256;
+/// The expected size of a row before any is loaded.
+const ROW_BYTES_GUESS: usize = 4 * size_of::<Row>();
 const PART_BYTES: &str = "bytes in the results of one group";
 
 /// A match that may become a row.
@@ -37,8 +39,20 @@ impl Candidate<'_> {
 }
 
 impl<C: Content> Index<C> {
-    /// The part of the documents in `slots`. The request must have been parsed with this index's definition.
+    #[cfg(any(test, fuzzing))]
     pub(crate) fn search(&self, request: &Request, slots: &SlotSet, budget: &Budget<'_>) -> Result<Part, SearchError> {
+        self.search_within(usize::MAX, request, slots, budget)
+    }
+
+    /// The part of the documents in `slots`. The request must have been parsed with this index's definition. Fails with
+    /// [`SearchError::NeedsRoom`] as soon as the rows exceed `room_bytes`.
+    pub(crate) fn search_within(
+        &self,
+        room_bytes: usize,
+        request: &Request,
+        slots: &SlotSet,
+        budget: &Budget<'_>,
+    ) -> Result<Part, SearchError> {
         let (query, meter) = (&request.query, &Meter::new(budget));
         let plan = Plan::new(&query.filter, self, meter)?;
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
@@ -53,19 +67,26 @@ impl<C: Content> Index<C> {
                 row_count = knn.k;
             }
         }
-        let mut part = Part { total: ids.len(), rows: Vec::new() };
+        let mut part = Part { total: ids.len(), ..Part::default() };
         row_count = row_count.min(ids.len() as usize);
         check_limit(row_count, ROWS_MAX, "results in one group")?;
         if row_count == 0 {
             return Ok(part);
+        } else if row_count * size_of::<Row>() > room_bytes {
+            return Err(SearchError::NeedsRoom(row_count * ROW_BYTES_GUESS));
         } else if request.order == Order::Any {
             ids = ids.iter().take(row_count).collect();
         }
         let needs_scores = request.has_scores || request.order == Order::Score;
         let scores = if needs_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
+        part.best_score =
+            scores.as_deref().map_or(self.definition.score, |scores| scores.iter().copied().fold(0.0, f64::max));
         let mut bytes = 0;
         for candidate in evaluation.best(request.order, &ids, scores.as_deref(), row_count)? {
             part.rows.push(evaluation.row(request, candidate, &mut bytes)?);
+            if bytes > room_bytes {
+                return Err(SearchError::NeedsRoom(bytes / part.rows.len() * row_count));
+            }
         }
         Ok(part)
     }

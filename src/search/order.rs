@@ -11,6 +11,7 @@ use super::field::{Field, FieldKind, Flag};
 use super::part::{Part, Row, SortValue};
 use super::prepared::{numbers, strings};
 use super::request::Request;
+use super::scoring::Scorer;
 use super::tokens::fold_case;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +108,7 @@ impl Request {
     /// Combines the parts of groups that cover disjoint slots, and cuts out the requested page.
     pub(crate) fn merge(&self, parts: Vec<Part>) -> Part {
         let mut total = parts.iter().map(|part| part.total).fold(0, u64::saturating_add);
+        let best_score = parts.iter().map(|part| part.best_score).fold(0.0, f64::max);
         let mut rows: Vec<Row> = parts.into_iter().flat_map(|part| part.rows).collect();
         if let Some(knn) = &self.query.knn {
             // § The k nearest of all groups are chosen before SORTBY applies.
@@ -117,6 +119,9 @@ impl Request {
         self.order.sort(&mut rows);
         rows.truncate(self.page.end);
         rows.drain(..self.page.start.min(rows.len()));
-        Part { total, rows }
+        if self.scorer == Scorer::Bm25Normalized && best_score > 0.0 {
+            rows.iter_mut().for_each(|row| row.score /= best_score);
+        }
+        Part { total, best_score, rows }
     }
 }

@@ -19,6 +19,8 @@ const STEPS_PER_CHECK: usize = 4096;
 pub(crate) struct Part {
     /// The number of matches, including those without a row.
     pub total: u64,
+    /// The highest score of all matches, if scores were computed.
+    pub best_score: f64,
     pub rows: Vec<Row>,
 }
 

@@ -76,7 +76,7 @@ impl Request {
             reply.map(row.fields.len());
             for (name, value) in &row.fields {
                 reply.bulk(name);
-                reply.bulk_pieces(value.len(), [value.clone()]);
+                reply.bulk(value);
             }
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct Request {
     pub(super) query: Query,
     pub(super) scorer: Scorer,
     pub(super) order: Order,
-    /// An aggregate's page has no end.
+    /// An aggregate's page starts at 0.
     pub(super) page: Range<usize>,
     /// The first fields of a row.
     pub(super) columns: Vec<Column>,

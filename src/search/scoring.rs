@@ -25,6 +25,8 @@ pub(super) enum Scorer {
     #[default]
     Bm25Standard,
     Bm25Tanh,
+    /// Divided by the best score of all groups, when their parts are merged.
+    Bm25Normalized,
     Bm25,
     TfIdf,
     TfIdfByLength,
@@ -51,6 +53,7 @@ impl Scorer {
         Ok(match keyword(word).as_str() {
             "BM25STD" => Self::Bm25Standard,
             "BM25STD.TANH" => Self::Bm25Tanh,
+            "BM25STD.NORM" => Self::Bm25Normalized,
             "BM25" => Self::Bm25,
             "TFIDF" => Self::TfIdf,
             "TFIDF.DOCNORM" => Self::TfIdfByLength,
@@ -64,7 +67,7 @@ impl Scorer {
         let &TermFigures { document_count, match_count, mean_word_count } = figures;
         let coarse_idf = || (1.0 + document_count / match_count).log2().floor();
         match self {
-            Self::Bm25Standard | Self::Bm25Tanh => {
+            Self::Bm25Standard | Self::Bm25Tanh | Self::Bm25Normalized => {
                 let idf = (1.0 + (document_count - match_count + 0.5) / (match_count + 0.5)).ln();
                 let length = 1.0 - BM25_B + BM25_B * f64::from(text.word_count) / mean_word_count;
                 idf * frequency * (BM25_K1 + 1.0) / (frequency + BM25_K1 * length)

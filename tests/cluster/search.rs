@@ -185,6 +185,44 @@ fn the_searches_of_a_transaction_see_one_state_in_all_their_indexes() {
 }
 
 #[test]
+fn large_values_and_large_results_arrive_whole() {
+    let cluster = three_groups(&PLAIN);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(client, &[(CREATE, "OK")]);
+    // Each group has more than a query's first room.
+    let (count, value) = (120, "v".repeat(40_000));
+    for number in 0..count {
+        client.call(&["HSET", &format!("d:{number}"), "t", "x", "v", &value]).unwrap();
+    }
+    let count_values = |reply: String| reply.split(' ').filter(|word| *word == value).count();
+    for (query, expected) in [
+        ("FT.SEARCH i * LIMIT 0 1", 1),
+        ("FT.SEARCH i * LIMIT 0 1000", count),
+        ("MULTI ; FT.SEARCH i * ; FT.SEARCH i * LIMIT 0 1000 ; EXEC", 10 + count),
+        ("FT.AGGREGATE i * LOAD *", count),
+    ] {
+        assert_eq!(count_values(say(client, query)), expected, "{query}");
+    }
+    assert_eq!(say(client, "FT.AGGREGATE i * LOAD 1 __key LIMIT 1 2"), "120 __key d:1 __key d:10");
+}
+
+#[test]
+fn normalized_scores_are_relative_to_the_best_match_of_all_groups() {
+    let cluster = three_groups(&PLAIN);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(client, &[("FT.CREATE i SCHEMA w TEXT", "OK")]);
+    for number in 0..9 {
+        client.call(&["HSET", &format!("d:{number}"), "w", &format!("x{}", " y".repeat(number))]).unwrap();
+    }
+    let mut scores = |scorer: &str| -> Vec<f64> {
+        let reply = say(client, &format!("FT.SEARCH i x SCORER {scorer} WITHSCORES NOCONTENT"));
+        reply.split(' ').skip(2).step_by(2).map(|score| score.parse().unwrap()).collect()
+    };
+    let (plain, normalized) = (scores("BM25STD"), scores("BM25STD.NORM"));
+    assert_eq!((plain.len(), normalized), (9, plain.iter().map(|score| score / plain[0]).collect()));
+}
+
+#[test]
 fn expired_keys_and_fields_are_never_found() {
     let (_cluster, mut client) = one_node(3);
     check(&mut client, &[("PEXPIRE d:0 30 ; HPEXPIRE d:1 30 FIELDS 1 t", "1 ; 1")]);
@@ -227,7 +265,14 @@ fn a_user_needs_access_to_every_key_of_the_index() {
     set_rules(&mut admin, "+@search %R~d*");
     let client = &mut log_in(&cluster.nodes[0], "app");
     check(client, &[("FT.SEARCH i * LIMIT 0 0 ; FT._LIST", "2 ; i"), ("FT.DROPINDEX i DD", NO_KEY)]);
-    check(client, &[("FT.CREATE all SCHEMA n NUMERIC", NO_KEY)]);
+    check(
+        client,
+        &[
+            ("FT.CREATE all SCHEMA n NUMERIC", NO_KEY),
+            ("FT.DROPINDEX i", NO_KEY),
+            ("FT.ALTER i SCHEMA ADD x TAG", NO_KEY),
+        ],
+    );
     let opened = client.call(&["FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", "1"]).unwrap();
     let read = format!("FT.CURSOR READ i {}", opened.items()[1].text());
     check(&mut admin, &[(&read, "Cursor not found"), ("DBSIZE", "2")]);
@@ -237,6 +282,11 @@ fn a_user_needs_access_to_every_key_of_the_index() {
             check(client, &[(request, NO_KEY)]);
         }
         assert_eq!(say(client, "FT._LIST"), "");
+    }
+    set_rules(&mut admin, "+@read +@write ~*");
+    check(client, &[("FT.SEARCH i * LIMIT 0 0", "2")]);
+    for request in ["FT.INFO i", "FT._LIST", "FT.CREATE j SCHEMA n NUMERIC"] {
+        assert!(say(client, request).starts_with("NOPERM"), "{request}");
     }
     set_rules(&mut admin, "+@search ~?:*");
     check(client, &[("FT.DROPINDEX i DD", "OK")]);

@@ -311,6 +311,8 @@ impl Declaration {
     fn is_in(&self, category: Category) -> bool {
         let has = |flag| self.flags.contains(&flag);
         let is_implied = match category {
+            // Redis's search module names these two itself, and leaves them off most commands.
+            Category::Read | Category::Write if self.categories.contains(&Category::Search) => false,
             Category::Read => has(Flag::Readonly) && !self.categories.contains(&Category::Scripting),
             Category::Write => has(Flag::Write),
             Category::Admin | Category::Dangerous => has(Flag::Admin),

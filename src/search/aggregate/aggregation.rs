@@ -61,8 +61,8 @@ impl Aggregation {
     /// `FIRST_VALUE`, `LIMIT` and the rounding of sums all depend on that order.
     pub(crate) fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
         let meter = &mut Meter::new(budget);
+        let mut total = merged.total as usize;
         let mut records = self.documents.records(merged.rows, meter)?;
-        let mut total = records.len();
         for stage in &self.stages {
             match stage {
                 Stage::Apply { expression, column } => apply(expression, *column, &mut records, meter)?,

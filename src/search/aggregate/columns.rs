@@ -41,6 +41,8 @@ enum Source {
 enum Reading {
     Text,
     Number,
+    /// A number of single precision, which its twelve digits identify.
+    Distance,
     UntypedJson,
 }
 
@@ -90,7 +92,7 @@ impl Columns {
 
     /// Adds a distance that the query yields, which stages may have named already.
     pub fn supply_distance(&mut self, name: &Bytes) -> Result<(), SearchError> {
-        self.supply(name, Source::Supplied(name.clone(), Reading::Number))
+        self.supply(name, Source::Supplied(name.clone(), Reading::Distance))
     }
 
     /// Refuses the names that are neither loaded, nor in the schema, nor supplied by the query.
@@ -174,8 +176,22 @@ impl Reading {
         let number = match self {
             Self::Text => None,
             Self::Number => parse_number(&text).map(Value::Number),
+            Self::Distance => parse_number(&text).map(|number| Value::Number((number as f32).into())),
             Self::UntypedJson => serde_json::from_slice(&text).ok().map(|number| Value::Numeral(number, text.clone())),
         };
         number.unwrap_or(Value::Text(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::search::reply::distance_text;
+
+    #[test]
+    fn stages_see_a_distance_unrounded() {
+        let distance = 0.351_533_95_f32;
+        let value = Reading::Distance.value(distance_text(distance).into());
+        assert!(matches!(value, Value::Number(number) if number == f64::from(distance)));
     }
 }

@@ -230,7 +230,13 @@ impl Planner<'_, '_> {
         }
         options.loads = documents.loads();
         let has_any_field = options.loads_all && definition.key_type == KeyType::Hash;
-        let request = Request::for_rows(definition, options)?;
+        let mut request = Request::for_rows(definition, options)?;
+        // The groups need not send the rows that a leading LIMIT drops.
+        if let Some(Stage::Arrange(Arrangement { keys, offset, count: Some(count) })) = stages.first()
+            && keys.is_empty()
+        {
+            request.page.end = offset.saturating_add(*count);
+        }
         for name in request.distance_names() {
             documents.supply_distance(name)?;
         }

@@ -220,7 +220,7 @@ fn stages_properties_groups_and_time_are_bounded() {
         (&format!("* SORTBY 9{}", " @name".repeat(9)), "Limit exceeded: at most 8 properties in SORTBY"),
         (&format!("* {lists} GROUPBY 2 @x @y"), "Limit exceeded: at most 1000000 groups in GROUPBY"),
     ]);
-    let part = Part { total: 5000, rows: vec![Row::default(); 5000] };
+    let part = Part { total: 5000, best_score: 0.0, rows: vec![Row::default(); 5000] };
     let outcome = parse(SCHEMA, "*").unwrap().run(part, &Budget { is_over: &|| true });
     assert_eq!(outcome.unwrap_err(), SearchError::Timeout);
 }
@@ -228,7 +228,9 @@ fn stages_properties_groups_and_time_are_bounded() {
 #[test]
 fn a_result_counts_shared_values_each_time() {
     let row = Row { fields: vec![("name".into(), vec![b'a'; 1 << 20].into())], ..Row::default() };
-    let outcome = |command| parse(SCHEMA, command)?.run(Part { total: 200, rows: vec![row.clone(); 200] }, &UNLIMITED);
+    let outcome = |command| {
+        parse(SCHEMA, command)?.run(Part { total: 200, best_score: 0.0, rows: vec![row.clone(); 200] }, &UNLIMITED)
+    };
     assert!(outcome("* LOAD 1 name").unwrap().bytes() > 200 << 20);
     for command in ["* APPLY @name AS again", "* SORTBY 2 @name @name MAX 1"] {
         assert!(matches!(outcome(command), Err(SearchError::Limit { max: 0x1000_0000, .. })), "{command}");
@@ -238,7 +240,7 @@ fn a_result_counts_shared_values_each_time() {
 #[test]
 fn json_numbers_outside_the_schema_sort_as_numbers() {
     let row = |text: &'static str| Row { fields: vec![("$.n".into(), text.into())], ..Row::default() };
-    let part = Part { total: 4, rows: ["10", "007", "9.50", "true"].map(row).into() };
+    let part = Part { total: 4, best_score: 0.0, rows: ["10", "007", "9.50", "true"].map(row).into() };
     let aggregation = parse("shop ON JSON SCHEMA $.name AS name TAG", "* LOAD 3 $.n AS n SORTBY 1 @n").unwrap();
     assert_eq!(shown(aggregation.run(part, &UNLIMITED).unwrap()), "4 [n 9.50] [n 10] [n 007] [n true]");
 }

@@ -52,9 +52,9 @@ pub async fn answer_for_group(
         Some(Question::Slots(slots, Task::Command)) => {
             outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
         }
-        Some(Question::Slots(slots, Task::Search { version })) => {
+        Some(Question::Slots(slots, Task::Search { version, room_bytes })) => {
             let queries = args.get(1).unwrap_or_default();
-            outcome_of(Box::pin(search_group(shared, session, group, (slots, version), queries)).await)
+            outcome_of(Box::pin(search_group(shared, session, group, (slots, version, room_bytes), queries)).await)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {

@@ -121,6 +121,13 @@ async fn gather<T: DeserializeOwned>(
 
 fn by_group(slots: &SlotSet, shared: &Shared) -> BTreeMap<GroupId, SlotSet> {
     let (topology, mut groups) = (shared.replication.replicas.topology(), BTreeMap::<GroupId, SlotSet>::new());
-    slots.iter().for_each(|slot| groups.entry(topology.group_of(slot)).or_default().insert(slot));
+    let mut slots = slots.iter().peekable();
+    // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
+    while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {
+        let own = groups.entry(group).or_default();
+        while let Some(slot) = slots.next_if(|slot| topology.group_of(*slot) == group) {
+            own.insert(slot);
+        }
+    }
     groups
 }

@@ -54,8 +54,8 @@ pub enum Task<'a> {
     Flush { database: Option<u8> },
     /// The `Bytes` of the command's reply for its keys in the covered slots.
     Command,
-    /// A `Searched`. `version` is that of the origin's index definitions.
-    Search { version: u64 },
+    /// A `Searched`. `version` is that of the origin's index definitions, and the rows may take `room_bytes`.
+    Search { version: u64, room_bytes: usize },
 }
 
 impl Task<'_> {

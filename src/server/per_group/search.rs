@@ -62,6 +62,8 @@ pub(crate) enum Searched {
     Outdated(u64),
     /// For each query, its encoded value or its error reply.
     Found(Vec<Result<Bytes, String>>),
+    /// The rows would take about this many bytes, which is more than the question allows.
+    NeedsRoom(usize),
 }
 
 /// One group's share of FT.INFO.
@@ -88,7 +90,7 @@ pub(super) async fn search_group(
     shared: &Shared,
     session: &Session,
     group: &Arc<Group>,
-    (wanted, version): (SlotSet, u64),
+    (wanted, version, room_bytes): (SlotSet, u64, usize),
     encoded: &[u8],
 ) -> Result<Covered<Searched>, Failure> {
     let queries: Vec<Query> = postcard::from_bytes(encoded).map_err(|_| WireError::Misunderstood)?;
@@ -109,19 +111,25 @@ pub(super) async fn search_group(
     let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| REPORT_WAIT_MAX);
     let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
     let reading = group.read_indexes_of(ids, wanted, wait_max, move |indexes, slots| {
-        let mut run = Run { group: group_id, slots, began: Boottime::now(), bytes: 0, keys: Vec::new() };
+        let mut run = Run { group: group_id, slots, began: Boottime::now(), room_bytes, bytes: 0, keys: Vec::new() };
         let mut answers = Vec::new();
         for ((query, definition), index) in queries.iter().zip(indexes) {
-            answers.push(run.answer(&query.kind, definition, index).map_err(|error| error.to_string()));
+            match run.answer(&query.kind, definition, index) {
+                Err(SearchError::NeedsRoom(bytes)) => {
+                    let bytes = (run.bytes + bytes) / (answers.len() + 1) * queries.len();
+                    return (Searched::NeedsRoom(bytes), Vec::new());
+                }
+                answer => answers.push(answer.map_err(|error| error.to_string())),
+            }
         }
-        (answers, run.keys)
+        (Searched::Found(answers), run.keys)
     });
     match (reading.await, report_id) {
-        (Ok((slots, (answers, keys))), _) => {
+        (Ok((slots, (value, keys))), _) => {
             if !session.marking(shared).untouched {
                 group.note_found(keys.iter().map(|key| &key[..]));
             }
-            Ok(Covered { slots, value: Searched::Found(answers) })
+            Ok(Covered { slots, value })
         }
         (Err(IndexFailure::NotDone), _) => Err(Failure::NotDone),
         (Err(IndexFailure::OutOfMemory | IndexFailure::StillIndexing), Some(id)) => report_backfill(group, id, &wanted),
@@ -148,6 +156,7 @@ struct Run<'a> {
     group: GroupId,
     slots: &'a SlotSet,
     began: Boottime,
+    room_bytes: usize,
     bytes: usize,
     keys: Vec<Bytes>,
 }
@@ -163,10 +172,11 @@ impl Run<'_> {
         if self.bytes > ANSWER_BYTES_MAX {
             return Err(too_large);
         }
-        let (began, slots) = (self.began, self.slots);
+        let (began, slots, room_bytes) = (self.began, self.slots, self.room_bytes.saturating_sub(self.bytes));
         let search = |request: &Request| {
             let time_max = query_time_max(request.timeout_ms());
-            index.search(request, slots, &Budget { is_over: &|| Boottime::now().saturating_since(began) > time_max })
+            let is_over = || Boottime::now().saturating_since(began) > time_max;
+            index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over })
         };
         let mut search_and_mark = |request: &Request| {
             let part = search(request)?;
@@ -185,6 +195,9 @@ impl Run<'_> {
                 encode(&IndexReport { group: self.group, documents, stats: index.stats(), stale_bucket_count: 0 })
             }
         };
+        if encoded.len() > room_bytes {
+            return Err(SearchError::NeedsRoom(encoded.len()));
+        }
         self.bytes += encoded.len();
         if self.bytes > ANSWER_BYTES_MAX { Err(too_large) } else { Ok(encoded) }
     }

@@ -20,6 +20,7 @@ use crate::random;
 use crate::replication::Replication;
 use crate::search::{Definition, Table};
 use crate::server::state::budget::{Account, Budget, Buffer};
+use crate::server::state::search_rows::SearchRows;
 
 /// Changes of definitions that one node proposes at a time. Their results must not crowd out each other's receipts.
 const CHANGING_MAX: usize = 2;
@@ -32,6 +33,7 @@ const CURSOR_ID_END: u64 = 1 << 53;
 
 pub(crate) struct Searches {
     pub changing: Semaphore,
+    pub rows: SearchRows,
     query_count: AtomicU64,
     query_micros: AtomicU64,
     cursors: Mutex<BTreeMap<u64, Idle>>,
@@ -84,6 +86,7 @@ impl Searches {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
         Self {
             changing: Semaphore::new(CHANGING_MAX),
+            rows: SearchRows::new(),
             query_count: AtomicU64::new(0),
             query_micros: AtomicU64::new(0),
             cursors: Mutex::default(),

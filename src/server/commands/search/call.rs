@@ -13,7 +13,7 @@ use crate::replication::Catalog;
 use crate::search::{Definition, SearchError};
 use crate::server::client::Session;
 use crate::server::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
-use crate::server::state::Shared;
+use crate::server::state::{RowRoom, Shared};
 use crate::slot::SlotSet;
 
 /// Why a command has no result.
@@ -87,20 +87,21 @@ impl Call<'_> {
         shared: &Arc<Shared>,
         session: &mut Session,
     ) -> Answers {
-        let mut answers = ask_together(vec![(*self, index, kind)], catalog, shared, session).await?;
+        let (mut answers, _room) = ask_together(vec![(*self, index, kind)], catalog, shared, session).await?;
         answers.pop().expect("each query has its answers")
     }
 }
 
 /// Asks all groups these queries, of which there is at least one. § Each group answers them all from one cut.
+/// The caller keeps the room until the answers have become a reply.
 pub(super) async fn ask_together(
     asked: Vec<(Call<'_>, &Named, QueryKind)>,
     catalog: &Catalog,
     shared: &Arc<Shared>,
     session: &mut Session,
-) -> Result<Vec<Answers>, Failure> {
-    let task = Task::Search { version: catalog.version() };
-    let (needed, current) = (task.level(), shared.replication.replicas.newest_topology().level());
+) -> Result<(Vec<Answers>, RowRoom), Failure> {
+    let task = |room_bytes| Task::Search { version: catalog.version(), room_bytes };
+    let (needed, current) = (task(0).level(), shared.replication.replicas.newest_topology().level());
     if current < needed {
         return Err(WireError::FeatureLevel { needed, current }.into());
     }
@@ -109,23 +110,31 @@ pub(super) async fn ask_together(
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
         .unzip();
     let (encoded, (first, _)) = (postcard::to_stdvec(&queries).expect("plain data encodes"), calls[0]);
-    let words = |slots| Question::Slots(slots, task).words(&[&encoded]);
-    let parts = read_slots(shared, session, (first.row, &first.args), SlotSet::ALL, words).await?;
-    let mut found = Vec::new();
-    for Covered { value, .. } in parts {
-        match value {
-            Searched::Outdated(version) => return Err(Failure::Outdated(version)),
-            Searched::Found(answers) if answers.len() == calls.len() => found.push(answers),
-            Searched::Found(_) => return Err(WireError::Misunderstood.into()),
+    let group_count = shared.replication.replicas.topology().groups().len();
+    let mut room = shared.searches.rows.at_once(group_count);
+    let found = loop {
+        let words = |slots| Question::Slots(slots, task(room.group_bytes)).words(&[&encoded]);
+        let parts = read_slots(shared, session, (first.row, &first.args), SlotSet::ALL, words).await?;
+        let (mut found, mut needed_bytes) = (Vec::new(), None);
+        for Covered { value, .. } in parts {
+            match value {
+                Searched::Outdated(version) => return Err(Failure::Outdated(version)),
+                Searched::NeedsRoom(bytes) => needed_bytes = needed_bytes.max(Some(bytes)),
+                Searched::Found(answers) if answers.len() == calls.len() => found.push(answers),
+                Searched::Found(_) => return Err(WireError::Misunderstood.into()),
+            }
         }
-    }
+        let Some(needed_bytes) = needed_bytes else { break found };
+        drop(found);
+        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await;
+    };
     // § The user may have lost a permission while the question waited or was repeated.
     session.refresh_permissions(shared);
     let answers_of = |(at, (call, index)): (usize, &(Call<'_>, &Named))| -> Answers {
         call.check(&index.definition, PrefixAccess::Read, shared, session)?;
         found.iter().map(|answers| answers[at].clone().map_err(|text| WireError::Relayed(text).into())).collect()
     };
-    Ok(calls.iter().enumerate().map(answers_of).collect())
+    Ok((calls.iter().enumerate().map(answers_of).collect(), room))
 }
 
 pub(super) fn decode<T: DeserializeOwned>(answers: &[Bytes]) -> Result<Vec<T>, WireError> {

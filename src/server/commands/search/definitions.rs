@@ -44,6 +44,7 @@ pub(super) async fn create(call: Call<'_>, catalog: &Catalog, context: &mut Comm
 
 pub(super) async fn alter(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
     let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
+    call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
     let altered = index.definition.with_fields(&call.args.iter().skip(2).collect::<Vec<_>>())?;
     let words = admit(&altered, context.shared)?;
     change(IndexEdit::Alter { id: index.id.0, words }, context.shared).await.map(|()| context.reply.ok())
@@ -66,6 +67,7 @@ pub(super) async fn drop_index(
     context: &mut CommandContext<'_>,
 ) -> Result<(), Failure> {
     let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
+    call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
     match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
         // Older releases of redis-py send an empty word in place of DD.
         [] | [b""] => (),

@@ -47,7 +47,8 @@ pub(super) async fn answer_all(
     for (call, plan) in calls.iter().zip(&plans) {
         asked.extend(plan.iter().map(|(index, kind, _)| (*call, index, kind.clone())));
     }
-    let answers = if asked.is_empty() { Vec::new() } else { ask_together(asked, catalog, shared, session).await? };
+    let (answers, _room) =
+        if asked.is_empty() { Default::default() } else { ask_together(asked, catalog, shared, session).await? };
     let (query_count, mut answers, mut replies) = (answers.len(), answers.into_iter(), Vec::new());
     let mut bytes_left = REPLY_BYTES_MAX;
     for plan in plans {
