@@ -79,7 +79,7 @@ impl Collection {
     /// The lowest feature level at which the collection may be stored.
     pub(crate) fn level(&self) -> u16 {
         let has_later_parts = self.parts.iter().skip(LEVEL_2_PARTS_MAX).any(|part| !part.is_empty());
-        self.shape.level().max(if has_later_parts { 3 } else { 1 })
+        self.value_type().level().max(if has_later_parts { 3 } else { 1 })
     }
 
     /// Panics if the type has no such encoding.

@@ -40,28 +40,28 @@ pub enum Encoding {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Shape(u8);
 
-/// Each with the feature level that introduced it. New shapes go to the end.
-const SHAPES: [(ValueType, Encoding, u16); 20] = [
-    (ValueType::String, Encoding::Raw, 1),
-    (ValueType::List, Encoding::Listpack, 2),
-    (ValueType::List, Encoding::Quicklist, 2),
-    (ValueType::Set, Encoding::Intset, 2),
-    (ValueType::Set, Encoding::Listpack, 2),
-    (ValueType::Set, Encoding::Hashtable, 2),
-    (ValueType::SortedSet, Encoding::Listpack, 2),
-    (ValueType::SortedSet, Encoding::Skiplist, 2),
-    (ValueType::Hash, Encoding::Listpack, 2),
-    (ValueType::Hash, Encoding::ListpackEx, 2),
-    (ValueType::Hash, Encoding::Hashtable, 2),
-    (ValueType::Stream, Encoding::Stream, 2),
-    (ValueType::Json, Encoding::Raw, 3),
-    (ValueType::Bloom, Encoding::Raw, 3),
-    (ValueType::Cuckoo, Encoding::Raw, 4),
-    (ValueType::CountMin, Encoding::Raw, 4),
-    (ValueType::TopK, Encoding::Raw, 4),
-    (ValueType::TDigest, Encoding::Raw, 4),
-    (ValueType::TimeSeries, Encoding::Raw, 4),
-    (ValueType::VectorSet, Encoding::Raw, 4),
+/// By number. New shapes go to the end.
+const SHAPES: [(ValueType, Encoding); 20] = [
+    (ValueType::String, Encoding::Raw),
+    (ValueType::List, Encoding::Listpack),
+    (ValueType::List, Encoding::Quicklist),
+    (ValueType::Set, Encoding::Intset),
+    (ValueType::Set, Encoding::Listpack),
+    (ValueType::Set, Encoding::Hashtable),
+    (ValueType::SortedSet, Encoding::Listpack),
+    (ValueType::SortedSet, Encoding::Skiplist),
+    (ValueType::Hash, Encoding::Listpack),
+    (ValueType::Hash, Encoding::ListpackEx),
+    (ValueType::Hash, Encoding::Hashtable),
+    (ValueType::Stream, Encoding::Stream),
+    (ValueType::Json, Encoding::Raw),
+    (ValueType::Bloom, Encoding::Raw),
+    (ValueType::Cuckoo, Encoding::Raw),
+    (ValueType::CountMin, Encoding::Raw),
+    (ValueType::TopK, Encoding::Raw),
+    (ValueType::TDigest, Encoding::Raw),
+    (ValueType::TimeSeries, Encoding::Raw),
+    (ValueType::VectorSet, Encoding::Raw),
 ];
 /// The four bits of a record's flags tell this many shapes apart. The next number is free, for a type with many small
 /// keys. All later shapes are *further shapes*, whose flags hold [`ESCAPE`].
@@ -74,7 +74,7 @@ impl Shape {
 
     /// Panics if the type has no such encoding.
     pub fn new(value_type: ValueType, encoding: Encoding) -> Self {
-        let number = SHAPES.iter().position(|shape| (shape.0, shape.1) == (value_type, encoding));
+        let number = SHAPES.iter().position(|shape| *shape == (value_type, encoding));
         Self(number.expect("the type has this encoding") as u8)
     }
 
@@ -110,10 +110,6 @@ impl Shape {
     pub fn encoding(self) -> Encoding {
         SHAPES[usize::from(self.0)].1
     }
-
-    pub(crate) fn level(self) -> u16 {
-        SHAPES[usize::from(self.0)].2
-    }
 }
 
 impl ValueType {
@@ -144,7 +140,12 @@ impl ValueType {
 
     /// The feature level that introduced the type.
     pub(crate) fn level(self) -> u16 {
-        Shape::first_of(self).level()
+        match self {
+            Self::String => 1,
+            Self::List | Self::Set | Self::SortedSet | Self::Hash | Self::Stream => 2,
+            Self::Json | Self::Bloom => 3,
+            Self::Cuckoo | Self::CountMin | Self::TopK | Self::TDigest | Self::TimeSeries | Self::VectorSet => 4,
+        }
     }
 }
 
