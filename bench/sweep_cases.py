@@ -209,6 +209,25 @@ FAMILIES = {
             BF.INSERT c{i} CAPACITY {end} ITEMS [{j}]
             RESTORE c{i} 0 PAYLOAD""",
     ),
+    "cuckoo": Family(
+        "CF.INSERT k CAPACITY {n} ITEMS [{j}]",
+        small="""
+            CF.ADD k a{i}; CF.ADDNX k b{i}; CF.RESERVE a{i} {n}; CF.LOADCHUNK a{i} 33 VALUE
+            CF.DEL k {i}""",
+        bulk="CF.INSERT a CAPACITY {end} ITEMS [{j}]; CF.LOADCHUNK a 99999 BLOCK; CF.INSERTNX k ITEMS [a{j}]",
+        amplifying="""
+            CF.INSERT c{i} CAPACITY {end} ITEMS [{j}]
+            CF.COMPACT k
+            RESTORE c{i} 0 PAYLOAD""",
+    ),
+    "count-min": Family(
+        "CMS.INITBYDIM t {n} 5; RENAMENX t k; DEL t; CMS.INCRBY k [{j} 1]",
+        small="CMS.INCRBY k a{i} 1; CMS.INITBYPROB a{i} 0.001 0.01; CMS.INCRBY a{i} a 1",
+        bulk="CMS.INCRBY k [a{j} 1]",
+        amplifying="""
+            CMS.INITBYDIM c{i} {n} 5; CMS.MERGE c{i} 2 k k WEIGHTS 1 2
+            RESTORE c{i} 0 PAYLOAD""",
+    ),
     "vector_set": Family(
         "EVAL for~j={i}*1000,{i}*1000+999~do~redis.call('VADD',unpack(KEYS),'VALUES',2,j,500,j)~end 1 k",
         small="VADD k VALUES 2 {r} 1 a{i} SETATTR VALUE; VSETATTR k {r} VALUE; VREM k {i}; VADD a{i} VALUES 1 1 e",

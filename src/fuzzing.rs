@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use crate::clock::Timestamp;
 use crate::command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
 use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::cuckoo::{self, CuckooFilter, Fingerprint};
 use crate::keyspace::{Applied, Collection, HashSecret, Keyspace, MemberHasher, Position, SlotState, Time, ValueType};
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::fuzzing::contents;
@@ -64,6 +65,20 @@ pub fn bloom(input: &[u8]) {
     let Some(mut filter) = BloomFilter::from(empty).with_header(input) else { return };
     let added: Vec<_> = input.chunks(8).take(8).filter(|item| filter.add(item).is_ok()).collect();
     assert!(added.iter().all(|item| filter.contains(item)));
+}
+
+/// Bytes are refused, or begin with the header of a cuckoo filter that takes the rest as its first buckets, and then
+/// keeps what it is given.
+pub fn cuckoo(input: &[u8]) {
+    let mut filter = CuckooFilter::from(Collection::new(ValueType::Cuckoo, MemberHasher::new(HashSecret([1; 4]))));
+    let Some((header, rest)) = input.split_at_checked(cuckoo::HEADER_BYTES) else { return };
+    let Some(()) = cuckoo::Header::decode(header).and_then(|header| filter.create(header)) else { return };
+    filter.write_layer(0, 0, &rest[..rest.len().min(filter.header().layer_bytes(0))]);
+    let items = input.chunks(8).take(8).map(Fingerprint::of);
+    let added: Vec<_> = items.filter(|item| filter.insert(*item, &mut 0) == cuckoo::Insertion::Inserted).collect();
+    filter.compact();
+    assert!(added.iter().all(|item| filter.contains(*item)));
+    assert!(added.first().is_none_or(|item| filter.remove(*item)));
 }
 
 /// A line is refused, or is a filter of VSIM that runs on any attributes.

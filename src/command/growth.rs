@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
 use crate::command::families::{
-    SET_IF, SET_IF_EQUAL, bitfield_offsets, reserved_bytes, restored_bytes_min, top_k_bytes,
+    SET_IF, SET_IF_EQUAL, bitfield_offsets, count_min_reserved_bytes, cuckoo_reserved_bytes, reserved_bytes,
+    restored_bytes_min, top_k_bytes,
 };
 use crate::command::outline::Outline;
 use crate::command::parse::{Argv, parse_integer};
@@ -75,6 +76,12 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
         "restore" => restored_bytes_min(&args[3]).saturating_sub(args[3].len() as u64),
         "bf.reserve" | "bf.insert" | "bf.loadchunk" => {
             reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
+        }
+        "cf.reserve" | "cf.insert" | "cf.insertnx" | "cf.loadchunk" => {
+            cuckoo_reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
+        }
+        "cms.initbydim" | "cms.initbyprob" => {
+            count_min_reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
         }
         _ => 0,
     };

@@ -3,9 +3,13 @@
 use crate::command::spec::{Group, Row};
 use crate::protocol::Reply;
 
-/// Each module's name, and the group of its commands.
-pub const MODULES: [(&str, Group); 4] =
-    [("ReJSON", Group::Json), ("bf", Group::Bloom), ("search", Group::Search), ("vectorset", Group::VectorSet)];
+/// Each module's name, and the groups of its commands.
+pub const MODULES: [(&str, &[Group]); 4] = [
+    ("ReJSON", &[Group::Json]),
+    ("bf", &[Group::Bloom, Group::Cuckoo, Group::CountMin, Group::TopK, Group::TDigest]),
+    ("search", &[Group::Search]),
+    ("vectorset", &[Group::VectorSet]),
+];
 /// The release that the commands follow: 8.8.0.
 pub const MODULE_VERSION: i64 = 80800;
 
@@ -22,5 +26,7 @@ pub fn modules_reply(reply: &mut Reply) {
 }
 
 pub fn is_in_module(row: &Row, module: &[u8]) -> bool {
-    MODULES.iter().any(|(name, group)| *group == row.docs.group && name.as_bytes().eq_ignore_ascii_case(module))
+    MODULES
+        .iter()
+        .any(|(name, groups)| groups.contains(&row.docs.group) && name.as_bytes().eq_ignore_ascii_case(module))
 }

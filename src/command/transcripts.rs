@@ -146,6 +146,8 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         "geo",
         "json",
         "bloom",
+        "cuckoo",
+        "count_min",
         "vector_sets",
         "conditions",
         "top_k",

@@ -66,6 +66,7 @@ const CIPHERS: &str =
     "Kvorum offers only AES-GCM and ChaCha20 with forward secrecy, and the list is fixed; remove this";
 const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the data that needs the module in Redis";
 const BLOOM_DEFAULTS: &str = "the defaults of Bloom filters are fixed; remove this, and size filters with BF.RESERVE";
+const CUCKOO_DEFAULTS: &str = "the defaults of cuckoo filters are fixed; remove this, and size filters with CF.RESERVE";
 const SEARCH_SETTINGS: &str = "search has no settings; remove this, and give options such as DIALECT with each query";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
@@ -110,6 +111,11 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("bf-error-rate", refused_unless("0.01", BLOOM_DEFAULTS)),
     ("bf-initial-size", refused_unless("100", BLOOM_DEFAULTS)),
     ("bf-expansion-factor", refused_unless("2", BLOOM_DEFAULTS)),
+    ("cf-bucket-size", refused_unless("2", CUCKOO_DEFAULTS)),
+    ("cf-initial-size", refused_unless("1024", CUCKOO_DEFAULTS)),
+    ("cf-max-iterations", refused_unless("20", CUCKOO_DEFAULTS)),
+    ("cf-expansion-factor", refused_unless("1", CUCKOO_DEFAULTS)),
+    ("cf-max-expansions", refused_unless("32", CUCKOO_DEFAULTS)),
     ("search-*", refused(SEARCH_SETTINGS)),
     ("bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),

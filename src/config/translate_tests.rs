@@ -153,6 +153,7 @@ fn a_refusal_names_the_file_the_line_and_what_to_do() {
     for (line, expected) in [
         ("replicaof 127.0.0.1", "replicaof: give the host and the port"),
         ("loadmodule redisbloom.so ERROR_RATE 0.1", "loadmodule: the defaults of Bloom filters are fixed"),
+        ("cf-max-expansions 64", "cf-max-expansions: the defaults of cuckoo filters are fixed"),
         ("loadmodule redisearch.so MINPREFIX 1", "loadmodule: search has no settings"),
         ("loadmodule a.so", "loadmodule: Kvorum cannot load modules"),
         ("tls-ciphers HIGH", "tls-ciphers: Kvorum offers only"),

@@ -6,7 +6,7 @@
 //! | a stream with a name or value of 16,378, 2,097,146 or 268,435,450 bytes (see `packed.rs`) | Redis 8.8 |
 //! | a stream with entries that XNACK has released, or with idempotent producers | Redis 8.8 |
 //! | a hash with expiring fields | Redis 7.4 and later; Valkey has a type of its own that Redis does not read |
-//! | a JSON document, a Bloom filter | Redis 8, and other servers with the module |
+//! | a JSON document, a filter, a sketch | Redis 8, and other servers with the module |
 //! | a vector set | Redis 8 |
 //! | any other | Redis 7.0 and later, Valkey |
 
@@ -20,7 +20,9 @@ use crate::keyspace::types::stream::{ConsumerGroup, Idempotence, Stream, StreamE
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
-use crate::rdb::modules::{write_document, write_filter, write_t_digest, write_top_k, write_vector_set};
+use crate::rdb::modules::{
+    write_count_min, write_cuckoo, write_document, write_filter, write_t_digest, write_top_k, write_vector_set,
+};
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
 
@@ -52,8 +54,8 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), key, output),
             ValueType::Json => write_document(&collection.into(), key, output),
             ValueType::Bloom => write_filter(&collection.into(), key, output),
-            ValueType::Cuckoo => todo!(),
-            ValueType::CountMin => todo!(),
+            ValueType::Cuckoo => write_cuckoo(&collection.into(), key, output),
+            ValueType::CountMin => write_count_min(&collection.into(), key, output),
             ValueType::TopK => write_top_k(&collection.into(), key, output),
             ValueType::TDigest => write_t_digest(&collection.into(), key, output),
             ValueType::TimeSeries => todo!(),

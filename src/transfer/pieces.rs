@@ -1,9 +1,12 @@
-//! Cuts a large JSON document or Bloom filter into commands that rebuild it. `rebuild.rs` has the other types.
+//! Cuts a large JSON document or filter into commands that rebuild it. `rebuild.rs` has the other types.
 //!
 //! § Only the first command can create the key. If the key is evicted on the way, the next command fails.
 
+use std::ops::Range;
+
 use crate::command::JSON_PATH_BYTES_MAX;
 use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::cuckoo::CuckooFilter;
 use crate::keyspace::types::json::{Kind, Node};
 
 pub const PIECE_BYTES_MAX: usize = 512 << 10;
@@ -15,14 +18,33 @@ const STEP_BYTES_MAX: usize = 16;
 type Run<'a, E> = dyn FnMut(&[u8], &[Vec<u8>]) -> Result<(), E> + 'a;
 
 pub fn send_filter<E>(filter: &BloomFilter, run: &mut Run<'_, E>) -> Result<(), E> {
+    let sizes = filter.layers().map(|(_, layer)| layer.bitmap_bytes());
+    let read = |index, range| filter.read_bitmap(index, range).collect::<Vec<_>>().concat();
+    send_chunks(b"BF.LOADCHUNK", filter.header(), sizes, read, run)
+}
+
+pub(super) fn send_cuckoo<E>(filter: &CuckooFilter, run: &mut Run<'_, E>) -> Result<(), E> {
+    let header = filter.header();
+    let sizes = (0..header.layer_count).map(|index| header.layer_bytes(index));
+    let read = |index, range| filter.read_layer(index, range).collect::<Vec<_>>().concat();
+    send_chunks(b"CF.LOADCHUNK", header.encode().into(), sizes, read, run)
+}
+
+/// Sends a filter's header, and then its layers, which have these sizes. `read` returns a range of one layer.
+fn send_chunks<E>(
+    command: &[u8],
+    header: Vec<u8>,
+    sizes: impl Iterator<Item = usize>,
+    read: impl Fn(usize, Range<usize>) -> Vec<u8>,
+    run: &mut Run<'_, E>,
+) -> Result<(), E> {
     let mut cursor = 1;
-    run(b"BF.LOADCHUNK", &[cursor.to_string().into(), filter.header()])?;
-    for (index, layer) in filter.layers() {
-        for start in (0..layer.bitmap_bytes()).step_by(PIECE_BYTES_MAX) {
-            let range = start..layer.bitmap_bytes().min(start + PIECE_BYTES_MAX);
+    run(command, &[cursor.to_string().into(), header])?;
+    for (index, bytes) in sizes.enumerate() {
+        for start in (0..bytes).step_by(PIECE_BYTES_MAX) {
+            let range = start..bytes.min(start + PIECE_BYTES_MAX);
             cursor += range.len();
-            let chunk = filter.read_bitmap(index, range).collect::<Vec<_>>().concat();
-            run(b"BF.LOADCHUNK", &[cursor.to_string().into(), chunk])?;
+            run(command, &[cursor.to_string().into(), read(index, range)])?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 //! A list, set, sorted set or hash is cut as it is read. Decoding it first would take longer than the cluster needs to
 //! store it.
 
-use super::pieces::{PIECE_BYTES_MAX, send_document, send_filter};
+use super::pieces::{PIECE_BYTES_MAX, send_cuckoo, send_document, send_filter};
 use crate::clock::Timestamp;
 use crate::keyspace::types::json::Document;
 use crate::keyspace::types::stream::{Figures, Stream, StreamId};
@@ -99,10 +99,9 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
     match collection.value_type() {
         ValueType::Json => send_document(name, Document::from(collection).root(), &mut write),
         ValueType::Bloom => send_filter(&collection.into(), &mut write),
-        ValueType::Cuckoo => todo!(),
-        ValueType::CountMin => todo!(),
+        ValueType::Cuckoo => send_cuckoo(&collection.into(), &mut write),
         // No command builds these in pieces. Their limits let one RESTORE carry them.
-        ValueType::TopK | ValueType::TDigest => {
+        ValueType::CountMin | ValueType::TopK | ValueType::TDigest => {
             write(b"RESTORE", &[b"0".to_vec(), payload_of(AnyValue::Collection(collection))])
         }
         ValueType::TimeSeries => todo!(),

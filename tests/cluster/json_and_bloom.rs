@@ -4,11 +4,11 @@ use super::growing::AT_EASE;
 use super::harness::{Cluster, Connection};
 use super::upgrades::{Build, start_as, wait_for_latest_level};
 
-const PLAIN: &[&str] = &["--cluster-enabled", "no"];
+pub(super) const PLAIN: &[&str] = &["--cluster-enabled", "no"];
 
 /// Each reply must contain its expected text.
 #[track_caller]
-fn check(connection: &mut Connection, steps: &[(&str, &str)]) {
+pub(super) fn check(connection: &mut Connection, steps: &[(&str, &str)]) {
     connection.set_timeout(std::time::Duration::from_secs(60));
     for (line, expected) in steps {
         let reply = connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text();

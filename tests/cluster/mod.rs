@@ -13,6 +13,7 @@ mod clocks;
 mod cluster_settings;
 mod commands;
 mod crashes;
+mod cuckoo_and_count_min;
 mod databases;
 pub mod disks;
 mod early_clients;

@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 23] = [
+pub const TRANSCRIPTS: [(&str, &str); 25] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -38,6 +38,8 @@ pub const TRANSCRIPTS: [(&str, &str); 23] = [
     ("geo", include_str!("geo.txt")),
     ("json", include_str!("json.txt")),
     ("bloom", include_str!("bloom.txt")),
+    ("cuckoo", include_str!("cuckoo.txt")),
+    ("count_min", include_str!("count_min.txt")),
     ("vector_sets", include_str!("vector_sets.txt")),
     ("time_series", include_str!("time_series.txt")),
     ("conditions", include_str!("conditions.txt")),

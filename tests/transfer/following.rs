@@ -114,11 +114,15 @@ fn the_forms_that_only_a_primary_sends_and_the_writes_of_modules_are_applied() {
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
     link.commit("XADD s IDMP p r 1-1 f v;XADD s IDMP p r * f v;XADD s IDMPAUTO p MAXLEN = 2 LIMIT 1 2-1 limit 9");
     link.commit("BF.RESERVE full 0.001 1 NONSCALING;BF.MADD full a b;BF.ADD full c");
+    link.commit("CMS.INITBYDIM sketch 9 2;CMS.INCRBY sketch a 1 b 4294967296");
+    // A source with a higher cf-max-expansions adds to a filter that has 32 layers.
+    link.commit(&format!("CF.INSERT layers CAPACITY 4 ITEMS{};CF.ADD layers b", " a".repeat(160)));
     link.commit("JSON.SET j $ [1];JSON.ARRAPPEND j $ 2;BF.ADD b x;SCRIPT FLUSH;PFCOUNT h");
     assert_eq!(
         say(&mut cluster.nodes[0].connect(), "XRANGE s - +;JSON.GET j;BF.EXISTS b x"),
         "1-1 f v 2-1 limit 9;[1,2];1"
     );
+    assert_eq!(say(&mut cluster.nodes[0].connect(), "CMS.QUERY sketch b;CF.EXISTS layers b"), "4294967295;1");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! JSON documents and Bloom filters in backups and imports. The transcripts hold payloads in the modules' own bytes.
+//! JSON documents, filters and sketches in backups and imports. The transcripts hold payloads in the modules' own bytes.
 
 use super::sample::ask;
 use super::tools::{STEADY, WAIT, succeed};
@@ -20,16 +20,21 @@ fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
         format!(r#"JSON.SET large $ {{"z":[1,{object},{array},2],"odd":{{"{name}":{array}}},"a":null}}"#),
         format!("BF.MADD few {}", items.join(" ")),
         format!("BF.INSERT many EXPANSION 15000 ITEMS {}", items.join(" ")),
+        format!("CF.INSERT small-cuckoo CAPACITY 64 ITEMS {}", items.join(" ")),
+        format!("CF.INSERT large-cuckoo CAPACITY 2000000 ITEMS a a a a a {}", items.join(" ")),
+        "CMS.INITBYDIM sketch 200000 3".to_owned(),
+        format!("CMS.INCRBY sketch {}", items.join(" ")),
     ] {
         assert!(!matches!(ask(connection, &line), Reply::Error(_)), "{line:.40}");
     }
     succeed(&source, &["backup", "backup.rdb"]);
     let file = source.directory().join("backup.rdb");
-    assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 4 keys.\n");
+    assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 7 keys.\n");
 
     let dumps = |connection: &mut Connection| {
         connection.set_timeout(WAIT);
-        ["small", "large", "few", "many"].map(|key| connection.call(&["DUMP", key]).unwrap())
+        ["small", "large", "few", "many", "small-cuckoo", "large-cuckoo", "sketch"]
+            .map(|key| connection.call(&["DUMP", key]).unwrap())
     };
     let imported = &mut target.nodes[1].connect();
     assert!(dumps(imported) == dumps(connection));

@@ -193,6 +193,16 @@ fn writes_of_bloom_filters_stay_within_their_bounds() {
 }
 
 #[test]
+fn writes_of_cuckoo_filters_stay_within_their_bounds() {
+    check_all("cuckoo");
+}
+
+#[test]
+fn writes_of_count_min_sketches_stay_within_their_bounds() {
+    check_all("count-min");
+}
+
+#[test]
 fn writes_of_vector_sets_stay_within_their_bounds() {
     check_all("vector_set");
 }

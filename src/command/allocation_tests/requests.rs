@@ -26,6 +26,9 @@ pub const VALUES: &[(&str, &[&str])] = &[
         &["*30000(XADD @x 1#-1 f v ;)", "XGROUP CREATE @x g 0", "XREADGROUP GROUP g c COUNT 20000 STREAMS @x >"],
     ),
     ("bloom", &["BF.RESERVE @b 0.01 300 EXPANSION 32768", "BF.MADD @b *290(i#)", "BF.RESERVE @tiny 1e-200 100000"]),
+    // The fifth copy of an item opens a second layer, so the first one of `@two` has almost no pages.
+    ("cuckoo", &["CF.RESERVE @c 16 EXPANSION 32768", "CF.INSERT @two CAPACITY 9000000 ITEMS *5(x) *1500(i#)"]),
+    ("count-min", &["CMS.INITBYDIM @m 200000 5", "CMS.INITBYDIM @full 200000 5", "CMS.INCRBY @full *1500(i# 1)"]),
     ("vector_set", &["*20(VADD @v VALUES 1 1 #~40000 ;)", "VADD @v VALUES 1 2 long SETATTR ~2500000"]),
     (
         "series",
@@ -214,6 +217,33 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "BF.INSERT @new CAPACITY 1 EXPANSION 1 ITEMS *100(j#)",
             "BF.LOADCHUNK @tiny 3000001 ~3000000",
             "BF.MADD @tiny *20(j#) ; RESTORE @new 0 <@tiny>",
+        ],
+    ),
+    (
+        "cuckoo",
+        &[
+            "CF.ADD|CF.ADDNX @c|@two|@new x|~1500000",
+            "CF.INSERT|CF.INSERTNX @c|@two ITEMS *1500(j#)",
+            "CF.INSERT @new CAPACITY 65536 ITEMS *36000(j#)",
+            "CF.RESERVE @new 1000000000 ; CF.ADD @new j ; CF.INSERT @new ITEMS *1500(k#)",
+            "CF.COMPACT @two",
+            "CF.DEL @two x ; *140(CF.DEL @two i# ;) CF.DEL @two x",
+            "CF.INSERT @new CAPACITY 9000000 ITEMS *5(x) *1500(j#) ; CF.COMPACT @new",
+            "RENAME @two @new ; CF.COMPACT @new",
+            "CF.LOADCHUNK @two 3000001 ~3000000",
+            "CF.INSERT @c ITEMS *1500(j#) ; RESTORE @new 0 <@c>",
+        ],
+    ),
+    (
+        "count-min",
+        &[
+            "CMS.INCRBY @m|@full *1000(j# 1)",
+            "CMS.INITBYDIM @new 60000 1024 ; CMS.INCRBY @new a 1 b 1 c 1",
+            "CMS.INITBYPROB @new 0.000001 0.001 ; CMS.INCRBY @new *500(j# 1)",
+            "CMS.MERGE @m|@full 2 @m|@full @full WEIGHTS 1 2",
+            "CMS.MERGE @full 1 @m ; CMS.INCRBY @full *1000(j# 1)",
+            "CMS.INCRBY @m *1000(j# 1) ; CMS.INITBYDIM @new 200000 5 ; CMS.MERGE @new 1 @m",
+            "CMS.INCRBY @full a 1 ; RESTORE @new 0 <@full>",
         ],
     ),
     (

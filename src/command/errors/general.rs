@@ -8,9 +8,9 @@ use crate::command::errors::t_digest::TDigestError;
 use crate::command::errors::top_k::TopKError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
-    BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, IndexError, JsonError,
-    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TimeSeriesError,
-    TransactionError,
+    BloomError, CountMinError, CuckooError, EvalError, FilterError, FunctionError, GeoError, HashError,
+    HyperLogLogError, IndexError, JsonError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
+    StringError, TimeSeriesError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::rdb::DumpError;
@@ -178,6 +178,10 @@ pub enum WireError {
     TDigest(#[from] TDigestError),
     #[error(transparent)]
     Bloom(#[from] BloomError),
+    #[error(transparent)]
+    Cuckoo(#[from] CuckooError),
+    #[error(transparent)]
+    CountMin(#[from] CountMinError),
     #[error(transparent)]
     VectorSet(#[from] super::VectorSetError),
     #[error(transparent)]

@@ -3,6 +3,8 @@
 mod acl;
 mod backup;
 mod bloom;
+mod count_min;
+mod cuckoo;
 mod filter;
 mod function;
 mod general;
@@ -30,6 +32,8 @@ mod zset;
 pub use acl::{AclError, Denial, DenialReason};
 pub use backup::BackupError;
 pub use bloom::BloomError;
+pub use count_min::CountMinError;
+pub use cuckoo::CuckooError;
 pub use filter::FilterError;
 pub use function::FunctionError;
 pub use general::WireError;

@@ -3,6 +3,8 @@
 
 mod bitmap;
 mod bloom;
+mod count_min;
+mod cuckoo;
 mod dump;
 mod generic;
 mod geo;
@@ -26,6 +28,8 @@ use crate::command::spec::{Applier, Duration, Family, OpCode};
 
 pub use bitmap::bitfield_offsets;
 pub(crate) use bloom::reserved_bytes;
+pub(crate) use count_min::reserved_bytes as count_min_reserved_bytes;
+pub(crate) use cuckoo::reserved_bytes as cuckoo_reserved_bytes;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;
@@ -52,6 +56,8 @@ pub const FAMILIES: &[Family] = &[
     geo::FAMILY,
     json::FAMILY,
     bloom::FAMILY,
+    cuckoo::FAMILY,
+    count_min::FAMILY,
     vector_set::FAMILY,
     time_series::FAMILY,
     top_k::FAMILY,

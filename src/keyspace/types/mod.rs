@@ -6,6 +6,10 @@
 
 pub(crate) mod bloom;
 
+pub(crate) mod count_min;
+
+pub(crate) mod cuckoo;
+
 pub mod hash;
 
 mod intset;

@@ -11,6 +11,8 @@
 
 use std::ops::Range;
 
+use bytes::Buf;
+
 use crate::keyspace::tree::Tree;
 
 /// Eight pages fill a leaf. It is a multiple of 16, so no aligned counter lies in two pages.
@@ -78,6 +80,12 @@ impl SparseArray {
         start(self.index)..start(self.index + 1)
     }
 
+    /// The offset and the bytes of a page, counted among this array's stored pages.
+    pub(super) fn stored_page(self, tree: &Tree, number: usize) -> (usize, &[u8]) {
+        let mut page = tree.get(self.stored_ranks(tree).start + number).expect("the array has so many stored pages");
+        ((page.get_u64() - self.page_number(0)) as usize * PAGE_BYTES, page)
+    }
+
     /// The number of the page that holds the byte at `offset`.
     pub(super) fn page_number(self, offset: usize) -> u64 {
         (1 + self.index as u64) << 32 | (offset / PAGE_BYTES) as u64
@@ -101,6 +109,18 @@ pub(super) fn put_figures(tree: &mut Tree, number: usize, content: &[u8]) {
         (path, Some(_)) => tree.overwrite_at(&path, |element| element[NUMBER_BYTES..].copy_from_slice(content)),
         (path, None) => tree.insert_at(&path, &[&(number as u64).to_be_bytes()[..], content].concat()),
     }
+}
+
+/// In arrays of these sizes that are laid end to end: the index of the array that holds the byte at `offset`, and the
+/// range of that array's bytes from there on.
+pub(crate) fn rest_of_array(sizes: impl Iterator<Item = usize>, mut offset: usize) -> Option<(usize, Range<usize>)> {
+    for (index, bytes) in sizes.enumerate() {
+        match offset.checked_sub(bytes) {
+            Some(beyond) => offset = beyond,
+            None => return Some((index, offset..bytes)),
+        }
+    }
+    None
 }
 
 fn split_at_pages(Range { start, end }: Range<usize>) -> impl Iterator<Item = Range<usize>> {

@@ -19,10 +19,10 @@ use crate::raft::proposal::Chunk;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::slot::KeySlot;
 
-/// The error of a full Bloom filter. Redis replicates even the additions that it refused with this error.
-const FULL_FILTER: &[u8] = b"ERR non scaling filter is full";
-/// The start of the error with which TOPK.INCRBY stops at a bad increment. Redis replicates such a command too.
-const BAD_INCREMENT: &[u8] = b"TopK: increment must be";
+/// How the errors begin of a full Bloom filter, of a full counter in CMS.INCRBY, and of a bad increment in TOPK.INCRBY.
+/// Redis replicates even the writes that it has answered with them.
+const REPLICATED_ERRORS: [&[u8]; 3] =
+    [b"ERR non scaling filter is full", b"CMS: INCRBY overflow", b"TopK: increment must be"];
 
 /// The server that is followed, and how to log in to it. § It has no `Debug`, which would show the password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +118,8 @@ impl Reply {
     pub(crate) fn replay_failure(&self) -> Option<String> {
         let mut lines = self.buffer()[..].split(|byte| *byte == b'\n');
         let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
-        (error != FULL_FILTER && !error.starts_with(BAD_INCREMENT)).then(|| String::from_utf8_lossy(error).into_owned())
+        let is_replicated = REPLICATED_ERRORS.iter().any(|start| error.starts_with(start));
+        (!is_replicated).then(|| String::from_utf8_lossy(error).into_owned())
     }
 }
 

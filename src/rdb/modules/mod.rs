@@ -2,6 +2,8 @@
 //! other file has one type's format.
 
 mod bloom;
+mod count_min;
+mod cuckoo;
 mod items;
 mod json;
 mod t_digest;
@@ -11,6 +13,8 @@ mod vector_links;
 mod vector_set;
 
 pub(super) use bloom::write_filter;
+pub(super) use count_min::write_count_min;
+pub(super) use cuckoo::write_cuckoo;
 pub(super) use json::{json_of, write_document};
 pub(super) use t_digest::write_t_digest;
 pub(super) use top_k::{is_top_k, write_top_k};

@@ -7,7 +7,7 @@ use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
 use crate::rdb::modules::items::{END, string};
 use crate::rdb::modules::vector_set;
-use crate::rdb::modules::{bloom, json, t_digest, top_k};
+use crate::rdb::modules::{bloom, count_min, cuckoo, json, t_digest, top_k};
 
 type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
 
@@ -18,6 +18,8 @@ const FORMATS: &[(u64, ValueType, ReadFn)] = &[
         Ok(json::document_of(&cbor::to_json(&string(input)?)?, hasher)?.into())
     }),
     (bloom::BLOOM, ValueType::Bloom, |input, hasher| Ok(bloom::read_filter(input, hasher)?.into())),
+    (cuckoo::CUCKOO, ValueType::Cuckoo, cuckoo::read_cuckoo),
+    (count_min::COUNT_MIN, ValueType::CountMin, count_min::read_count_min),
     (vector_set::VECTOR_SET, ValueType::VectorSet, |input, hasher| {
         Ok(vector_set::read_vector_set(input, hasher)?.into())
     }),

@@ -5,6 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::clock::Timestamp;
 use crate::command::{hyperloglog_registers, parse_integer};
 use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::count_min::CountMinSketch;
+use crate::keyspace::types::cuckoo::CuckooFilter;
 use crate::keyspace::types::json::{Document, Kind, Node, Number};
 use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::keyspace::types::t_digest::TDigest;
@@ -55,8 +57,8 @@ fn of_decoded(value: AnyValue) -> u64 {
             ValueType::Stream => of_stream(&collection.into()),
             ValueType::Json => of_json(Document::from(collection).root()),
             ValueType::Bloom => of_filter(&collection.into()),
-            ValueType::Cuckoo => todo!(),
-            ValueType::CountMin => todo!(),
+            ValueType::Cuckoo => of_cuckoo(&collection.into()),
+            ValueType::CountMin => of_count_min(&collection.into()),
             ValueType::TopK => of_top_k(&collection.into()),
             ValueType::TDigest => of_t_digest(&collection.into()),
             ValueType::TimeSeries => todo!(),
@@ -81,6 +83,16 @@ fn of_json(node: Node<'_>) -> u64 {
         }
         (Kind::Null | Kind::Boolean | Kind::Number | Kind::String, _) => hash(node.to_text()),
     }
+}
+
+fn of_cuckoo(filter: &CuckooFilter) -> u64 {
+    let header = filter.header();
+    let pages = (0..header.layer_count).flat_map(|index| filter.read_layer(index, 0..header.layer_bytes(index)));
+    pages.fold(hash(header.encode()), |sum, page| hash((sum, page)))
+}
+
+fn of_count_min(sketch: &CountMinSketch) -> u64 {
+    sketch.counters().fold(hash((sketch.dimensions().width(), sketch.total())), |sum, page| hash((sum, page)))
 }
 
 /// Ignores the expansion of a filter that does not scale, for which Redis stores its default.

@@ -10,7 +10,7 @@ use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
+use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES, rest_of_array};
 use crate::protocol::Reply;
 
 commands! { [Bloom]
@@ -19,7 +19,7 @@ commands! { [Bloom]
 }
 
 /// Loading a chunk of this size hardly delays its group's other writes.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+pub(in crate::command::families) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 fn bf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let filter: BloomFilter = db.get(args.word()?)?.ok_or(BloomError::NotFound)?;
@@ -58,7 +58,7 @@ fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
     Ok(())
 }
 
-fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+pub(in crate::command::families) fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     let (key, chunk) = (args.next()?, args.nth(1)?);
     let bytes = (chunk.len() / PAGE_BYTES + 2) as u64 * STORED_PAGE_BYTES;
     sizing.replace(key, Size { bytes, len: 0 });
@@ -67,12 +67,6 @@ fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
 
 /// The layer that the cursor points into, and the bytes of its bitmap from there on.
 fn rest_of_layer(filter: &BloomFilter, cursor: i64) -> Option<(usize, Range<usize>)> {
-    let mut offset = usize::try_from(cursor).ok()?.checked_sub(1)?;
-    for (index, layer) in filter.layers() {
-        match offset.checked_sub(layer.bitmap_bytes()) {
-            Some(beyond) => offset = beyond,
-            None => return Some((index, offset..layer.bitmap_bytes())),
-        }
-    }
-    None
+    let sizes = filter.layers().map(|(_, layer)| layer.bitmap_bytes());
+    rest_of_array(sizes, usize::try_from(cursor).ok()?.checked_sub(1)?)
 }

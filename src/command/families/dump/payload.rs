@@ -7,6 +7,8 @@ use crate::command::errors::WireError;
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, commands, reply_or_error};
 use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::count_min::CountMinSketch;
+use crate::keyspace::types::cuckoo::CuckooFilter;
 use crate::keyspace::types::list::List;
 use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
@@ -144,15 +146,21 @@ impl Options {
     }
 }
 
-/// A Bloom filter's payload also holds the pages that are not stored.
+/// The payload of a filter or sketch also holds the pages that are not stored.
 fn dumped_bytes(entry: Entry<'_>) -> usize {
     if let Some(set) = entry.collection().filter(|set| set.value_type() == ValueType::VectorSet).map(VectorSet::from) {
         // Its payload also holds a graph, which has to be made, and the matrix of its projection.
         return entry.memory_bytes() * set.len().min(LINKING_WORK_PER_BYTE)
             + set.settings().weight_count() * size_of::<f32>();
     }
-    let filter = (entry.value_type() == ValueType::Bloom).then(|| entry.collection()).flatten();
-    filter.map_or(entry.memory_bytes(), |filter| BloomFilter::from(filter).bitmap_bytes())
+    match entry.collection() {
+        Some(value) if value.value_type() == ValueType::Bloom => BloomFilter::from(value).bitmap_bytes(),
+        Some(value) if value.value_type() == ValueType::Cuckoo => CuckooFilter::from(value).header().table_bytes(),
+        Some(value) if value.value_type() == ValueType::CountMin => {
+            CountMinSketch::from(value).dimensions().counter_bytes()
+        }
+        Some(_) | None => entry.memory_bytes(),
+    }
 }
 
 fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {

@@ -1,0 +1,16 @@
+//! Cuckoo filter commands. They use op codes 520 to 529.
+
+mod add;
+mod chunks;
+mod options;
+mod read;
+mod remove;
+
+use crate::command::spec::Family;
+
+pub(crate) use options::reserved_bytes;
+
+pub(super) const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[add::commands, remove::commands, read::commands, chunks::commands],
+};
