@@ -93,8 +93,8 @@ impl IndexMarks {
 }
 
 impl Backlog {
-    /// Whether the indexer has to catch up before defragmentation marks more keys. These limits are above those at which
-    /// writes wait, so that writes cannot starve a pass, and well below those at which buckets turn stale.
+    /// Whether the indexer has to catch up before defragmentation marks more keys. These limits are above those at
+    /// which writes wait, so that writes cannot starve a pass, and well below those at which buckets turn stale.
     pub fn holds_up_defragmentation(self) -> bool {
         self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= DIRTY_BYTES_MAX / 6
     }

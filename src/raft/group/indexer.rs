@@ -26,8 +26,8 @@ const BACKLOG_KEYS_MAX: usize = DIRTY_KEYS_MAX / 8;
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;
 /// With a memory limit, the backlog and one cut's backfill are each at most this part of the limit.
 const STEP_PART: u64 = 64;
-/// A backfill goes on until the node is above its limit by this part, and by this many bytes. A node that was full before
-/// a restart is a little above its limit, takes some writes before its backfills begin, and must be able to finish them.
+/// A backfill goes on until the node is above its limit by this part plus these bytes. A node that was full before a
+/// restart is a little above its limit, takes some writes before its backfills begin, and must be able to finish them.
 const EXCESS_PART: u64 = 32;
 const EXCESS_BYTES: u64 = 16 << 20;
 /// A backfill counts as paused when evictions have made no room for this long.
