@@ -21,7 +21,7 @@ fn page() -> String {
     for group in Group::ALL {
         let title = group.text().replace("json", "JSON").replace("bf", "Bloom filters");
         let title = title.replace("cf", "Cuckoo filters").replace("cms", "Count-min sketches");
-        let title = title.replace("vector_set", "vector sets");
+        let title = title.replace("vector_set", "vector sets").replace("timeseries", "time series");
         let title = title.replace("topk", "Top-k").replace("tdigest", "T-digest");
         let (first, rest) = title.split_at(1);
         page += &format!("\n## {}{rest}\n\n| command | what it does | since |\n|---|---|---|\n", first.to_uppercase());

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
+use crate::command::parse::{Argv, Keyword, parse_double, parse_integer};
 use crate::command::spec::DbMut;
 use crate::keyspace::types::time_series::{
     DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, Settings, TIME_MS_MAX, TimeSeries,
@@ -22,12 +22,13 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Refuses unknown words ahead of the labels. Redis skips them, so its own writes may have some.
+    /// Refuses unknown words ahead of the labels. Redis skips them, so its own writes may have some. An empty
+    /// word is how some callers leave an option out.
     #[inline]
     pub fn new(words: Argv<'a>, command: &'static str, db: &DbMut<'_, '_>) -> Result<Self, WireError> {
         let mut rest = words.clone();
-        while let Some(keyword) = rest.keyword() {
-            match keyword.as_bytes() {
+        while let Some(word) = rest.find(|word| !word.is_empty()) {
+            match Keyword::new(word).as_bytes() {
                 b"labels" => break,
                 b"compressed" | b"uncompressed" => (),
                 b"retention" | b"encoding" | b"chunk_size" | b"duplicate_policy" | b"on_duplicate" => _ = rest.next(),

@@ -1,4 +1,4 @@
-//! Adding and deleting samples as the commands do: under the series's settings, and with its compaction rules. Hot path.
+//! Adding and deleting samples as the commands do: under the series's settings and compaction rules. Hot path.
 //!
 //! A rule aggregates the bucket of the newest sample as samples arrive. The first sample of a later bucket closes that
 //! *open bucket*, whose value then belongs in the destination. Any other change aggregates the affected bucket anew.

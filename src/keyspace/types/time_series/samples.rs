@@ -10,7 +10,7 @@ use crate::keyspace::types::time_series::run::{Head, RUN_SAMPLES_MAX, Run, Sampl
 use crate::keyspace::types::time_series::series::TimeSeries;
 
 const RUNS: usize = 1;
-/// § Retention removes at most this many runs per write. A write adds at most one, so it catches up.
+/// § Retention removes at most this many runs per write. An append adds at most one, so it catches up.
 const TRIMMED_RUNS_MAX: usize = 64;
 /// Decoding and aggregating a sample takes about as long as copying this many bytes.
 const SAMPLE_WORK_BYTES: usize = 32;
