@@ -33,7 +33,7 @@ mod functions;
 mod growing;
 pub mod harness;
 mod hot_keys;
-mod http_client;
+pub mod http_client;
 mod http_keys;
 mod idempotent_producers;
 mod introspection;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::net::Net;
 use crate::cluster::absences::call_and_say_removed;
 use crate::cluster::harness::{Connection, Node, eventually};
+use crate::cluster::http_client::{Response, send};
 
 const PORT: u16 = 6379;
 const READY_WAIT: Duration = Duration::from_secs(60);
@@ -163,6 +164,23 @@ fn protected_mode_covers_keys_over_http() {
         wait_ready(&[&node]);
         let answer = node.ask_http("/api/v1/keys/k");
         assert!(answer.contains(expected), "{answer}");
+    }
+}
+
+#[test]
+fn a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys() {
+    let Some(net) = Net::build(1) else {
+        println!("skipped: network namespaces need root and `ip`");
+        return;
+    };
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = found(&net, 1, "", directory.path()).remove(0);
+    for (flag, status) in [("--protected-mode=no", 403), ("--http-keys=yes", 200)] {
+        node.kill();
+        node.flags.push(flag.to_owned());
+        node.start();
+        wait_ready(&[&node]);
+        assert_eq!(Response::read(send(&node, "POST /api/v1/largest-keys", &[], b"")).status, status, "{flag}");
     }
 }
 
