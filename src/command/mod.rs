@@ -54,6 +54,7 @@ pub use errors::{
 };
 pub(crate) use errors::{HotKeysError, SentinelError};
 pub(crate) use families::JSON_PATH_BYTES_MAX;
+pub(crate) use families::VectorGraphs;
 pub(crate) use families::hyperloglog_registers;
 #[cfg(fuzzing)]
 pub(crate) use families::{check_json, check_vector_filter};

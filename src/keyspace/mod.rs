@@ -10,11 +10,13 @@
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `index_marks`, `kept` | what has changed for the search indexes, and the records that they keep |
+//! | `attached` | what a replica derives from its keyspace for reads: the graphs of vector sets |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `transfer/` | snapshots, backups and slot moves |
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
 //! | `scan`, `expiry`, `field_expiry`, `digest` | walks over all keys, and over due fields |
 
+mod attached;
 mod collection;
 #[cfg(test)]
 mod collection_tests;

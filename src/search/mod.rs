@@ -49,3 +49,7 @@ pub(crate) use index::Index;
 pub(crate) use part::{Budget, IndexStats, Part, Row};
 pub(crate) use prepared::Prepared;
 pub(crate) use request::{Request, RowOptions};
+pub(crate) use vector::{
+    Algorithm as VectorAlgorithm, Demand, Element as VectorElement, Metric as VectorMetric, Vector, VectorIndex,
+    VectorSpec,
+};

@@ -104,6 +104,7 @@ mod upgrades;
 mod used_memory;
 mod user_text;
 mod valkey_commands;
+mod vector_sets;
 mod withdrawn_access;
 mod write_stages;
 mod zones;

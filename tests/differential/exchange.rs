@@ -1,6 +1,6 @@
 //! DUMP on one server and RESTORE on the other, both ways, for every type and every encoding that the oracle writes.
 
-use super::cases::{Pool, without_idle_times, without_unused_fields};
+use super::cases::{Pool, with_shortest_digits, without_idle_times, without_unused_fields};
 use super::oracle::Oracle;
 use super::oracle::Version::{self, Redis, Valkey};
 use super::reply::{Compare, Reply, exact, unordered, unordered_pairs};
@@ -112,7 +112,7 @@ const SAMPLES: &[Sample] = &[
         ..Sample::new(
             &["VADD k REDUCE 2 VALUES 3 1 <-9..9> 0.1 a SETATTR $item ; 9x VADD k REDUCE 2 VALUES 3 <-9..9> 2 3 $item"],
             "VEMB k a RAW",
-            exact,
+            with_shortest_digits,
         )
     },
     // Redis walks the graph that Kvorum has made, and must reach every element.

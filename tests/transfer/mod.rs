@@ -24,3 +24,4 @@ mod sources;
 pub mod tools;
 mod top_k_and_t_digest;
 mod unattended;
+mod vector_sets;

@@ -41,6 +41,7 @@ pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 pub(super) use time_series::revision_bytes;
 pub(crate) use top_k::top_k_bytes;
+pub(crate) use vector_set::VectorGraphs;
 #[cfg(fuzzing)]
 pub(crate) use vector_set::check_vector_filter;
 

@@ -178,6 +178,11 @@ impl<'a> Db<'a> {
         self.job = Some(Job::new(work));
     }
 
+    /// What this replica has derived from its keyspace, if anything, and the key's database.
+    pub(crate) fn attached<T: std::any::Any>(&self, key: &[u8]) -> Option<(&'a T, u8)> {
+        self.bucket_of(key).attached()
+    }
+
     /// Random numbers for a reply. They differ from call to call.
     pub fn dice(&self) -> Dice {
         static CALLS: AtomicU64 = AtomicU64::new(0);

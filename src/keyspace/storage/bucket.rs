@@ -52,6 +52,7 @@ pub struct Context {
     pub evicted: AtomicU64,
     /// The sum of all values that were stored as copies of others.
     pub shared_bytes: AtomicU64,
+    pub(in crate::keyspace) attached: std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
 }
 
 /// How much one database of a bucket holds.
@@ -127,6 +128,7 @@ impl Context {
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
             shared_bytes: AtomicU64::new(0),
+            attached: std::sync::OnceLock::new(),
         }
     }
 

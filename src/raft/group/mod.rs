@@ -25,6 +25,7 @@
 //! | memory account | applied entries | updates the node's memory use | `maintenance` |
 //! | indexer | applied entries, searches | takes cuts for the search indexes, links vectors | `indexer` |
 //! | trimming | a growing log, a timer | drops applied entries of a log in memory | `trimming` |
+//! | graph keeper | VSIM, applied entries | builds the graphs of large vector sets | `graph_keeper` |
 //! | read rounds | READONLY reads | asks the leader for a read index | `read_rounds` |
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `replica` |
 
@@ -34,6 +35,7 @@ mod election;
 mod evaluating;
 mod fitting;
 mod following;
+mod graph_keeper;
 mod handle;
 mod image;
 mod index_reads;

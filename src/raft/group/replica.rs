@@ -25,6 +25,7 @@ use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking_on_new_thread;
 use crate::raft::disk::SET_ASIDE;
 use crate::raft::group::election::{LeaderSighting, RoleChanges, won};
+use crate::raft::group::graph_keeper::keep_vector_graphs;
 use crate::raft::group::handle::Group;
 use crate::raft::group::indexer::keep_indexes;
 use crate::raft::group::leader_transfer::{Late, Leaderships};
@@ -299,6 +300,7 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     tasks.spawn_on(upkeep.run(), runtime);
     tasks.spawn_on(keep_account(group.clone()), runtime);
     tasks.spawn_on(keep_indexes(group.clone()), runtime);
+    tasks.spawn_on(keep_vector_graphs(group.clone()), runtime);
 }
 
 /// The term of the stored vote, or 0 if there is none.

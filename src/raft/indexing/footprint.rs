@@ -21,6 +21,8 @@ pub(crate) struct Footprint {
     /// Also read without the lock, so that a replica without an index takes none.
     index_bytes: AtomicU64,
     noted: Mutex<Sizes>,
+    /// The graphs of vector sets. They grow only into free memory, so their present size is all that counts.
+    graph_bytes: AtomicU64,
 }
 
 /// A replica's sizes at the last cut that has entered its indexes.
@@ -46,6 +48,14 @@ impl Footprint {
 
     /// The size of data and indexes, once the indexes have followed the keyspace to `data_bytes`.
     pub fn used_bytes(&self, data_bytes: u64) -> u64 {
+        self.with_indexes(data_bytes) + self.graph_bytes.load(Relaxed)
+    }
+
+    pub fn note_graphs(&self, bytes: u64) {
+        self.graph_bytes.store(bytes, Relaxed);
+    }
+
+    fn with_indexes(&self, data_bytes: u64) -> u64 {
         let Some(noted) = self.read() else { return data_bytes };
         let used = noted.index_bytes + noted.reserved_bytes + noted.data_bytes;
         match data_bytes.checked_sub(noted.data_bytes) {

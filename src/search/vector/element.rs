@@ -8,6 +8,8 @@ pub(crate) enum Element {
     Float64,
     Int8,
     UInt8,
+    /// Eight components of 0 or 1 in each byte, counted as one dimension. Only vector sets have these.
+    Bits,
 }
 
 /// 2^112, the factor between the exponent biases of FLOAT32 (127) and FLOAT16 (15).
@@ -25,13 +27,14 @@ impl Element {
             Self::Float64 => "FLOAT64",
             Self::Int8 => "INT8",
             Self::UInt8 => "UINT8",
+            Self::Bits => "BITS",
         }
     }
 
     /// The bytes of one component.
     pub(super) fn size(self) -> usize {
         match self {
-            Self::Int8 | Self::UInt8 => 1,
+            Self::Int8 | Self::UInt8 | Self::Bits => 1,
             Self::Float16 | Self::BFloat16 => 2,
             Self::Float32 => 4,
             Self::Float64 => 8,
@@ -46,7 +49,7 @@ impl Element {
             Self::Float32 => f64::from(f32::from_le_bytes([b[0], b[1], b[2], b[3]])),
             Self::Float64 => f64::from_le_bytes([b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7]]),
             Self::Int8 => f64::from(b[0].cast_signed()),
-            Self::UInt8 => f64::from(b[0]),
+            Self::UInt8 | Self::Bits => f64::from(b[0]),
         })
     }
 
@@ -59,7 +62,7 @@ impl Element {
             Self::Float32 => bytes.extend((number as f32).to_le_bytes()),
             Self::Float64 => bytes.extend(number.to_le_bytes()),
             Self::Int8 => bytes.push(Some(number as i8).filter(|&n| f64::from(n) == number)?.cast_unsigned()),
-            Self::UInt8 => bytes.push(Some(number as u8).filter(|&n| f64::from(n) == number)?),
+            Self::UInt8 | Self::Bits => bytes.push(Some(number as u8).filter(|&n| f64::from(n) == number)?),
         }
         Some(())
     }

@@ -77,6 +77,14 @@ fn sum_blocks<S: Simd, const IS_PRODUCT: bool>(simd: S, element: Element, a: &[B
         Element::Float64 => add_up!(f64x8, split_float64).to_array().into_iter().sum(),
         Element::Int8 => add_up!(i32x16, split_int8).to_array().into_iter().map(i64::from).sum::<i64>() as f64,
         Element::UInt8 => add_up!(i32x16, split_uint8).to_array().into_iter().map(i64::from).sum::<i64>() as f64,
+        Element::Bits => {
+            let mut count = 0;
+            for (a, b) in a.as_flattened().as_chunks().0.iter().zip(b.as_flattened().as_chunks().0) {
+                let (x, y) = (u64::from_le_bytes(*a), u64::from_le_bytes(*b));
+                count += if IS_PRODUCT { x & y } else { x ^ y }.count_ones();
+            }
+            f64::from(count)
+        }
     }
 }
 

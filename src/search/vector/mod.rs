@@ -7,11 +7,12 @@
 //! | `table`, `slab` | The stored vectors |
 //! | `graph`, `walk` | The HNSW graph and the search through it |
 //! | `hnsw`, `link`, `sweep` | The graph's upkeep, in steps that the caller runs in the background |
-//! | `index`, `query` | Puts, removals and queries |
+//! | `index`, `query`, `candidates` | Puts, removals and queries; the walk for vector sets |
 //!
 //! The slab and the graph know nothing of commands, keys or documents. The same calls build the same graph on every
 //! machine: nothing here reads a clock or draws a random number.
 
+mod candidates;
 mod distance;
 mod element;
 mod error;
@@ -29,7 +30,9 @@ mod table;
 mod tests;
 mod walk;
 
-pub(crate) use distance::Vector;
+pub(crate) use candidates::Demand;
+pub(crate) use distance::{Metric, Vector};
+pub(crate) use element::Element;
 pub(crate) use error::VectorError;
 pub(crate) use hnsw::VectorUpkeep;
 pub(crate) use index::VectorIndex;

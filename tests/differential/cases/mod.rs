@@ -20,6 +20,7 @@ mod vector_set;
 mod zset;
 
 pub use self::redis_8_stream::{without_idle_times, without_unused_fields};
+pub use self::vector_set::with_shortest_digits;
 use super::oracle::Version;
 use super::reply::{Compare, exact, unordered, unordered_pairs};
 

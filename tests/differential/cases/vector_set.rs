@@ -21,7 +21,6 @@ const CASES: &[Cases] = &[
         "VSETATTR $set $element $attributes",
         "VSETATTR $set $element $nothing",
         "VGETATTR $set $element",
-        "VEMB $set $element $raw?",
         "VCARD $set",
         "VDIM $set",
         "VISMEMBER $set $element",
@@ -36,6 +35,7 @@ const CASES: &[Cases] = &[
     ])
     .compared(unordered)
     .since(SINCE),
+    Cases::new(&["VEMB $set $element $raw?"]).compared(with_shortest_digits).since(SINCE),
     Cases::new(&["VRANDMEMBER $set $count?"]).compared(shape).since(SINCE),
     Cases::new(&["VINFO $set"]).compared(without_graph).since(SINCE),
 ];
@@ -84,9 +84,20 @@ const POOLS: &[Pool] = &[
     ),
 ];
 
-/// Redis spells these commands in capitals when it reports a wrong arity, and Kvorum's table spells none so.
+/// Redis sometimes prints a double with one more digit than it needs.
+pub fn with_shortest_digits(reply: &mut Reply) {
+    for item in &mut reply.items {
+        if let Ok(number) = String::from_utf8_lossy(&item.text).parse::<f64>() {
+            item.text = number.to_string().into();
+        }
+    }
+}
+
+/// Redis spells these commands in capitals when it reports a wrong arity, and Kvorum's table spells none so. Redis
+/// cannot copy a vector set.
 fn is_disputed(request: &[&[u8]]) -> bool {
     match request[0] {
+        b"COPY" => true,
         b"VCARD" | b"VDIM" | b"VINFO" => request.len() != 2,
         b"VREM" | b"VGETATTR" | b"VISMEMBER" => request.len() != 3,
         b"VSETATTR" => request.len() != 4,

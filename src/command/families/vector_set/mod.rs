@@ -1,6 +1,10 @@
 //! Vector set commands. They use op codes 580 to 589.
 
 mod filter;
+mod graph;
+#[cfg(test)]
+mod graph_tests;
+mod graphs;
 mod input;
 mod nearest;
 mod read;
@@ -13,6 +17,7 @@ use crate::command::spec::Family;
 
 #[cfg(fuzzing)]
 pub(crate) use filter::check_vector_filter;
+pub(crate) use graphs::VectorGraphs;
 
 pub const FAMILY: Family =
     Family { docs: include_str!("docs.txt"), blocks: &[write::commands, similar::commands, read::commands] };

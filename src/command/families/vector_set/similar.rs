@@ -1,8 +1,9 @@
 //! VSIM and VLINKS: the reads by distance. Hot path.
 
 use super::filter::Filter;
+use super::graphs::VectorGraphs;
 use super::input::{EFFORTS, parse_values, project, projection_bytes, within};
-use super::nearest::Query;
+use super::nearest::{Hit, Query};
 use super::read::reply_attributes;
 use crate::command::errors::{VectorSetError, WireError};
 use crate::command::parse::{Argv, parse_double};
@@ -16,6 +17,7 @@ commands! { []
 }
 
 const COUNT_DEFAULT: usize = 10;
+const EFFORT_DEFAULT: usize = 100;
 const DISTANCE_MAX: f32 = 2.0;
 /// Parsing a byte of a request takes about as long as copying this many.
 const WORK_PER_ARGUMENT_BYTE: usize = 8;
@@ -29,6 +31,8 @@ struct Options<'a> {
     count: usize,
     distance_max: f32,
     filter: Option<Filter<'a>>,
+    effort: usize,
+    is_exact: bool,
 }
 
 fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -46,7 +50,7 @@ fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
         db.work(bytes.ok_or(VectorSetError::FilterWork)?)?;
     }
     let query = Query { vector: StoredVector(&vector), count, distance_max, filter: options.filter.as_ref() };
-    let hits = query.scan(&set);
+    let hits = if options.is_exact { query.scan(&set) } else { search(key, &set, query, options.effort, db) };
     let extra_count = usize::from(with_scores) + usize::from(with_attributes);
     let is_map = extra_count > 0 && reply.protocol() == Protocol::Resp3;
     if is_map {
@@ -84,7 +88,7 @@ fn vlinks(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     db.work(vectors.work_bytes())?;
     let vector = vectors.get(number).expect("every element has a vector");
     let query = Query { vector, count: link_count + 1, distance_max: DISTANCE_MAX, filter: None };
-    let mut hits = query.scan(&set);
+    let mut hits = search(key, &set, query, EFFORT_DEFAULT, db);
     hits.retain(|hit| hit.number != number);
     hits.truncate(link_count);
     reply.array(1);
@@ -100,6 +104,14 @@ fn vlinks(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// Walks the replica's graph of the set if there is one, and else scans. The caller has announced the work of a scan,
+/// so no bucket is locked while a large set is searched.
+fn search(key: &[u8], set: &VectorSet, query: Query<'_>, effort: usize, db: &Db<'_>) -> Vec<Hit> {
+    let graphs = db.attached::<VectorGraphs>(key);
+    let hits = graphs.and_then(|(graphs, database)| graphs.search((database, key), set, query, effort));
+    hits.unwrap_or_else(|| query.scan(set))
 }
 
 /// Parses `ELE element` or a vector, and returns it in the set's stored form. As in Redis, a vector that has the set's
@@ -126,6 +138,8 @@ impl<'a> Options<'a> {
             count: COUNT_DEFAULT,
             distance_max: DISTANCE_MAX,
             filter: None,
+            effort: EFFORT_DEFAULT,
+            is_exact: false,
         };
         let number = |word, range, name| within(word, range).ok_or(VectorSetError::Invalid(name));
         while let Some(keyword) = args.keyword() {
@@ -138,8 +152,8 @@ impl<'a> Options<'a> {
                     options.distance_max = 2.0 * epsilon.ok_or(VectorSetError::Invalid("EPSILON"))? as f32;
                 }
                 (b"filter", 1..) => options.filter = Some(Filter::parse(args.word()?)?),
-                (b"ef", 1..) => _ = number(args.word()?, EFFORTS, "EF")?,
-                (b"truth", _) => (),
+                (b"ef", 1..) => options.effort = number(args.word()?, EFFORTS, "EF")?,
+                (b"truth", _) => options.is_exact = true,
                 // Redis gives up on a filter after this much effort. Here a search goes on until it has its results.
                 (b"filter-ef", 1..) => _ = number(args.word()?, 1..=usize::MAX, "FILTER-EF")?,
                 (b"nothread", _) => (),

@@ -14,7 +14,7 @@ fn draw_blob(element: Element, dimensions: usize, chance: &mut Chance) -> Vec<u8
     for _ in 0..dimensions {
         let number = match element {
             Element::Int8 => chance.below(256) as f64 - 128.0,
-            Element::UInt8 => chance.below(256) as f64,
+            Element::UInt8 | Element::Bits => chance.below(256) as f64,
             Element::Float16 | Element::BFloat16 | Element::Float32 | Element::Float64 => draw_unit(chance).powi(5),
         };
         element.append(number, &mut blob).expect("the number fits");

@@ -3,17 +3,11 @@
 
 mod attributes;
 mod evaluate;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 mod parse;
 mod value;
 
 pub use evaluate::Filter;
-
-/// The first line is refused, or is a filter that gives an answer for the attributes in the other lines. Its negation
-/// never holds together with it.
 #[cfg(any(test, fuzzing))]
-pub(crate) fn check_vector_filter(input: &[u8]) {
-    let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
-    let Ok(filter) = Filter::parse(text) else { return };
-    let (matches, negated) = (filter.matches(attributes), [b"!(", text, b")"].concat());
-    assert!(!(matches && Filter::parse(&negated).is_ok_and(|negation| negation.matches(attributes))));
-}
+pub(crate) use fuzzing::check_vector_filter;

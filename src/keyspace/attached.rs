@@ -1,0 +1,23 @@
+//! State that a higher layer derives from one keyspace, and that its reads find by way of their bucket.
+//!
+//! § It is local to a replica, so no write may read it. The copy on which a transaction runs has none.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use crate::keyspace::storage::Bucket;
+use crate::keyspace::store::Keyspace;
+
+impl Keyspace {
+    /// Panics if something is attached already.
+    pub(crate) fn attach(&self, state: Arc<dyn Any + Send + Sync>) {
+        assert!(self.context.attached.set(state).is_ok(), "a keyspace has one attachment");
+    }
+}
+
+impl Bucket {
+    /// What is attached to the bucket's keyspace, and the bucket's database.
+    pub(crate) fn attached<T: Any>(&self) -> Option<(&T, u8)> {
+        Some((self.context.attached.get()?.downcast_ref()?, self.database))
+    }
+}

@@ -1,0 +1,45 @@
+//! The task that builds and updates the graphs of a replica's large vector sets. Without a graph it sleeps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::clock::until_tick;
+use crate::command::VectorGraphs;
+use crate::raft::blocking::blocking;
+use crate::raft::group::handle::Group;
+
+/// How often graphs are compared with their keys while no entry is applied. Slots and snapshots change keys too.
+const TICK: Duration = Duration::from_millis(200);
+/// How long writes gather for one step. Searches scan what has changed meanwhile.
+const GATHERING: Duration = Duration::from_millis(10);
+
+/// Runs until it is aborted with its group, or the runtime shuts down.
+pub(super) async fn keep_vector_graphs(group: Arc<Group>) {
+    let wanted = Arc::new(Notify::new());
+    let waker = wanted.clone();
+    let graphs = Arc::new(VectorGraphs::new(move || waker.notify_one()));
+    group.state.keyspace.attach(graphs.clone());
+    let mut noted_bytes = 0;
+    loop {
+        while graphs.is_empty() {
+            wanted.notified().await;
+        }
+        let (state, shared, applied) = (group.state.clone(), graphs.clone(), group.state.progress.next_applied());
+        let room_bytes = match group.memory.limit_bytes() {
+            0 => u64::MAX,
+            limit_bytes => limit_bytes.saturating_sub(group.memory.used_bytes()),
+        };
+        let step = move || shared.keep_up(&state.keyspace, room_bytes.min(state.keyspace.spare_bytes()));
+        let Ok(progress) = blocking(step).await else { return };
+        group.state.index_footprint.note_graphs(progress.bytes);
+        if std::mem::replace(&mut noted_bytes, progress.bytes) != progress.bytes && group.memory.is_active() {
+            group.memory.refresh();
+        }
+        if !progress.has_worked {
+            let _ = tokio::time::timeout(until_tick(TICK), applied).await;
+            tokio::time::sleep(GATHERING).await;
+        }
+    }
+}
