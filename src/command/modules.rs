@@ -4,10 +4,11 @@ use crate::command::spec::{Group, Row};
 use crate::protocol::Reply;
 
 /// Each module's name, and the groups of its commands.
-pub const MODULES: [(&str, &[Group]); 4] = [
+pub const MODULES: [(&str, &[Group]); 5] = [
     ("ReJSON", &[Group::Json]),
     ("bf", &[Group::Bloom, Group::Cuckoo, Group::CountMin, Group::TopK, Group::TDigest]),
     ("search", &[Group::Search]),
+    ("timeseries", &[Group::TimeSeries]),
     ("vectorset", &[Group::VectorSet]),
 ];
 /// The release that the commands follow: 8.8.0.

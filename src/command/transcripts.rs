@@ -151,6 +151,7 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         "vector_sets",
         "conditions",
         "top_k",
+        "time_series",
         "t_digest",
         "throttle",
         "streams",

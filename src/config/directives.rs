@@ -46,6 +46,8 @@ pub(super) fn check_module(values: &[String]) -> Result<(), &'static str> {
     let file = values.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default().to_ascii_lowercase();
     match file.trim_start_matches("lib").split('.').next() {
         Some("redisbloom" | "rebloom" | "valkey_bloom") if values.len() > 1 => Err(BLOOM_DEFAULTS),
+        Some("redistimeseries") if values.len() > 1 => Err(SERIES_DEFAULTS),
+        Some("redistimeseries") => Ok(()),
         Some("redisearch" | "search") if values.len() > 1 => Err(SEARCH_SETTINGS),
         Some("redisbloom" | "rebloom" | "valkey_bloom" | "rejson" | "redisjson" | "json" | "redisearch" | "search") => {
             Ok(())
@@ -68,6 +70,8 @@ const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the d
 const BLOOM_DEFAULTS: &str = "the defaults of Bloom filters are fixed; remove this, and size filters with BF.RESERVE";
 const CUCKOO_DEFAULTS: &str = "the defaults of cuckoo filters are fixed; remove this, and size filters with CF.RESERVE";
 const SEARCH_SETTINGS: &str = "search has no settings; remove this, and give options such as DIALECT with each query";
+const SERIES_DEFAULTS: &str =
+    "the defaults of time series are fixed; remove this, and use the options of TS.CREATE and TS.CREATERULE";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
 /// Names, separated by white space, and their rule. The first match counts; a name that ends in `*` is a prefix.
@@ -117,6 +121,10 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("cf-expansion-factor", refused_unless("1", CUCKOO_DEFAULTS)),
     ("cf-max-expansions", refused_unless("32", CUCKOO_DEFAULTS)),
     ("search-*", refused(SEARCH_SETTINGS)),
+    ("ts-compaction-policy", refused_unless("", SERIES_DEFAULTS)),
+    ("ts-retention-policy ts-ignore-max-time-diff ts-ignore-max-val-diff", refused_unless("0", SERIES_DEFAULTS)),
+    ("ts-duplicate-policy", refused_unless("block", SERIES_DEFAULTS)),
+    ("ts-chunk-size-bytes ts-encoding ts-num-threads ts-libmr-protocol", Rule::NoEffect),
     ("bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),

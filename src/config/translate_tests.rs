@@ -155,6 +155,8 @@ fn a_refusal_names_the_file_the_line_and_what_to_do() {
         ("loadmodule redisbloom.so ERROR_RATE 0.1", "loadmodule: the defaults of Bloom filters are fixed"),
         ("cf-max-expansions 64", "cf-max-expansions: the defaults of cuckoo filters are fixed"),
         ("loadmodule redisearch.so MINPREFIX 1", "loadmodule: search has no settings"),
+        ("loadmodule redistimeseries.so RETENTION_POLICY 9", "loadmodule: the defaults of time series are fixed"),
+        ("ts-duplicate-policy last", "ts-duplicate-policy: the defaults of time series are fixed"),
         ("loadmodule a.so", "loadmodule: Kvorum cannot load modules"),
         ("tls-ciphers HIGH", "tls-ciphers: Kvorum offers only"),
         ("tls-key-file-pass sesame", "tls-key-file-pass: decrypt the key"),

@@ -1,6 +1,7 @@
 //! How much memory reading a value takes, found without building the value.
 
 use crate::keyspace::types::json::{Footprint as JsonFootprint, STORED_PER_TEXT_BYTE};
+use crate::keyspace::types::time_series::SAMPLE_BYTES_MAX;
 use crate::keyspace::{AnyValue, MemberHasher, ValueType};
 use crate::rdb::file::Cursor;
 use crate::rdb::input::Input;
@@ -18,6 +19,8 @@ const STORED_PER_VECTOR_SET_BYTE: u64 = 4;
 const ELEMENT_BYTES: u64 = 24;
 /// The most that a stream takes for each byte that `Input` counts.
 const BYTES_PER_CHARGED_BYTE: u64 = 3;
+/// The same for a time series, whose leaves may be half empty.
+const SERIES_BYTES_PER_CHARGED_BYTE: u64 = (2 * SAMPLE_BYTES_MAX / modules::CHARGED_SAMPLE_BYTES) as u64;
 
 /// Upper bounds for one value.
 #[derive(Debug, Clone, Copy, Default)]
@@ -78,7 +81,8 @@ impl Footprint {
             let _ = walk_value(*kind, version, &mut input, count);
             return Some(Self { stored_bytes: stored_bytes * 3 / 2, working_bytes: 4 * longest_bytes + buffer_bytes });
         }
-        if *kind == kinds::MODULE {
+        let is_series = modules::is_series_payload(payload);
+        if *kind == kinds::MODULE && !is_series {
             return Some(match modules::json_of(&mut input, bytes_max)? {
                 Some(json) => {
                     let converted_bytes = if json.len() as u64 > bytes { 2 * json.len() as u64 } else { bytes };
@@ -96,12 +100,14 @@ impl Footprint {
                 None => Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes },
             });
         }
-        // A stream has too many parts to estimate, so it is built, within a limit.
-        let mut input = Input::new(body, bytes_max / BYTES_PER_CHARGED_BYTE);
-        let AnyValue::Collection(stream) = read_value(*kind, version, &mut input, hasher).ok()? else {
+        // A stream has too many parts to estimate, and a time series is compressed anew, so they are built, within a
+        // limit.
+        let factor = if is_series { SERIES_BYTES_PER_CHARGED_BYTE } else { BYTES_PER_CHARGED_BYTE };
+        let mut input = Input::new(body, bytes_max / factor);
+        let AnyValue::Collection(built) = read_value(*kind, version, &mut input, hasher).ok()? else {
             return None;
         };
-        let stored_bytes = stream.memory_bytes() as u64;
+        let stored_bytes = built.memory_bytes() as u64;
         Some(Self { stored_bytes: stored_bytes + stored_bytes / 8, working_bytes: 4 * bytes })
     }
 }

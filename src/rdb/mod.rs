@@ -41,7 +41,7 @@ pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
 pub use modules::is_module_payload;
-pub(crate) use modules::payload_level;
+pub(crate) use modules::{is_series_payload, payload_level};
 pub use output::Output;
 pub use read::{Element, read_value};
 pub use trailer::{check_trailer, stated_version, with_trailer};

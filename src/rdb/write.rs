@@ -21,7 +21,8 @@ use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules::{
-    write_count_min, write_cuckoo, write_document, write_filter, write_t_digest, write_top_k, write_vector_set,
+    write_count_min, write_cuckoo, write_document, write_filter, write_series, write_t_digest, write_top_k,
+    write_vector_set,
 };
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
@@ -58,7 +59,7 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::CountMin => write_count_min(&collection.into(), key, output),
             ValueType::TopK => write_top_k(&collection.into(), key, output),
             ValueType::TDigest => write_t_digest(&collection.into(), key, output),
-            ValueType::TimeSeries => todo!(),
+            ValueType::TimeSeries => write_series(&collection.into(), key, output),
             ValueType::VectorSet => write_vector_set(&collection.into(), key, output),
             ValueType::Stream => write_stream(&collection.into(), key, output),
         },

@@ -6,6 +6,7 @@ use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::indexes::FoundIndexes;
 use super::target::{Batch, Outcome, Target};
+use super::time_series::lost_rules;
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
@@ -16,6 +17,8 @@ use crate::rdb::file::{Record, StoredKey, shown_key};
 
 /// How many kinds of unsupported keys, and how many modules, are named.
 const NAMES_MAX: usize = 32;
+/// How many compaction rules that cannot be kept are named.
+const NAMED_RULES_MAX: usize = 100_000;
 
 /// What to do with a key or a function library that the cluster has already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,9 @@ pub struct Findings {
     pub settings: Option<Vec<u8>>,
     /// For each reason, the number of keys and the first of them.
     unsupported: BTreeMap<String, (u64, String)>,
+    /// The compaction rules that cannot be kept, and how many of them are not named.
+    lost_rules: BTreeSet<String>,
+    unnamed_rule_count: u64,
 }
 
 /// `indexes` are those of the running sources.
@@ -61,6 +67,7 @@ pub fn check(
                 Record::Key(key) if findings.admits(&key) => {
                     key.check().map_err(|error| dump.damaged(&key, error))?;
                     findings.key_count += 1;
+                    lost_rules(&key).into_iter().for_each(|rule| findings.note_lost_rule(rule));
                     if needs_probes {
                         probes.push(key.database, &[b"EXISTS", &key.name]);
                     }
@@ -101,11 +108,21 @@ impl Findings {
         obstacle(key).is_none() && key.expire_at.is_none_or(|at| at > self.now)
     }
 
-    /// One line for each kind of key that Kvorum cannot store; `None` if there are none.
+    /// One line for each kind of key, and for each compaction rule, that Kvorum cannot store; `None` if there are none.
     pub fn unsupported(&self) -> Option<String> {
         let kinds = self.unsupported.iter();
         let lines = kinds.map(|(reason, (count, first))| format!("  {} {reason}, such as {first}", keys(*count)));
+        let unnamed = (self.unnamed_rule_count > 0).then(|| format!("{} more such rules", self.unnamed_rule_count));
+        let lines = lines.chain(self.lost_rules.iter().chain(&unnamed).map(|rule| format!("  {rule}")));
         Some(lines.collect::<Vec<_>>().join("\n")).filter(|text| !text.is_empty())
+    }
+
+    fn note_lost_rule(&mut self, rule: String) {
+        if self.lost_rules.len() < NAMED_RULES_MAX {
+            self.lost_rules.insert(rule);
+        } else {
+            self.unnamed_rule_count += 1;
+        }
     }
 
     fn note_unsupported(&mut self, reason: String, key: &[u8]) {

@@ -113,7 +113,7 @@ fn way_round(error: &ReplayError) -> &'static str {
             ". Start Redis on the append-only file and run BGREWRITEAOF, which replaces the commands by their result, or \
              import from that server"
         }
-        ReplayError::ForeignKey { .. } | ReplayError::Database(_) => {
+        ReplayError::ForeignKey { .. } | ReplayError::Database(_) | ReplayError::LostRule(_) => {
             ". To leave such keys out, start Redis on the append-only file and import from that server with \
              --skip-unsupported"
         }

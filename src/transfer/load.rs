@@ -8,8 +8,8 @@ use super::check::{Existing, Findings};
 use super::dump::Dump;
 use super::error::TransferError;
 use super::large::{Loaded, load_large};
-use super::rebuild::RESTORE_BYTES_MAX;
 use super::target::{Batch, Outcome, Target};
+use super::time_series::needs_pieces;
 use crate::cluster::LIBRARY_COUNT_MAX;
 use crate::command::{dump_libraries, open_libraries};
 use crate::protocol::{FRAME_BYTES_MAX, Frame, IntegerText};
@@ -100,7 +100,7 @@ fn read_portions(
         if !findings.admits(&key) {
             return Ok(());
         }
-        if key.expanded_bytes > RESTORE_BYTES_MAX {
+        if needs_pieces(&key) {
             return send(Portion::Large(key));
         }
         let string = (allows_set && key.expanded_bytes <= SET_BYTES_MAX).then(|| key.string()).flatten();

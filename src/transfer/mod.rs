@@ -10,6 +10,7 @@
 //! | `settings` | restoring the users and settings that a backup carries |
 //! | `indexes`, `index_info` | creating the search indexes of a source; reading their definitions from FT.INFO |
 //! | `large`, `rebuild` | loading a large value in pieces |
+//! | `time_series` | loading time series, and the compaction rules that cannot be kept |
 //! | `dump` | an RDB file on disk, read with a progress bar |
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
@@ -49,6 +50,7 @@ mod settings;
 mod source;
 mod survey;
 mod target;
+mod time_series;
 mod until;
 mod url;
 

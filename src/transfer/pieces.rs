@@ -15,7 +15,7 @@ const PIECE_WORDS_MAX: usize = 4096;
 const STEP_BYTES_MAX: usize = 16;
 
 /// Runs a command on the key that is being built, with these arguments behind the key.
-type Run<'a, E> = dyn FnMut(&[u8], &[Vec<u8>]) -> Result<(), E> + 'a;
+pub type Run<'a, E> = dyn FnMut(&[u8], &[Vec<u8>]) -> Result<(), E> + 'a;
 
 pub fn send_filter<E>(filter: &BloomFilter, run: &mut Run<'_, E>) -> Result<(), E> {
     let sizes = filter.layers().map(|(_, layer)| layer.bitmap_bytes());

@@ -4,6 +4,7 @@
 //! store it.
 
 use super::pieces::{PIECE_BYTES_MAX, send_cuckoo, send_document, send_filter};
+use super::time_series::send_series;
 use crate::clock::Timestamp;
 use crate::keyspace::types::json::Document;
 use crate::keyspace::types::stream::{Figures, Stream, StreamId};
@@ -104,7 +105,7 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
         ValueType::CountMin | ValueType::TopK | ValueType::TDigest => {
             write(b"RESTORE", &[b"0".to_vec(), payload_of(AnyValue::Collection(collection))])
         }
-        ValueType::TimeSeries => todo!(),
+        ValueType::TimeSeries => send_series(name, collection, &mut write),
         ValueType::VectorSet => send_vector_set(&collection.into(), send),
         ValueType::Stream => send_stream(collection, send),
         ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {

@@ -14,6 +14,7 @@ use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::open_libraries;
 use crate::protocol::{Frame, encode_command};
 use crate::rdb::file::{Checksum, Version, dumped_key, file_head};
+use crate::rdb::is_series_payload;
 
 const PAGE_KEY_COUNT: &[u8] = b"100";
 /// § The source buffers the replies of a pipeline. That counts towards its `maxmemory`, and can make it evict keys.
@@ -31,14 +32,14 @@ pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -
     let libraries = libraries(&mut connection)?;
     write(&file_head(Version::REDIS_7_2, &[], &libraries.iter().map(Vec::as_slice).collect::<Vec<_>>()))?;
     let databases = dump.only_database.map_or_else(|| databases(&mut connection), |only| Ok(vec![only]))?;
-    let bar = progress::bar(None);
+    let (bar, mut has_series) = (progress::bar(None), false);
     for database in databases {
         connection.select(database)?;
         let mut cursor = b"0".to_vec();
         loop {
             let names = next_page(&mut connection, &mut cursor)?;
             for names in pipelines(measure(&mut connection, &names)?) {
-                copy_keys(&mut connection, database, &names, &mut write)?;
+                has_series |= copy_keys(&mut connection, database, &names, &mut write)?;
             }
             bar.inc(names.len() as u64);
             bar.set_message(format!("received {} from {}", keys(bar.position()), dump.name));
@@ -46,6 +47,12 @@ pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -
                 break;
             }
         }
+    }
+    if has_series {
+        progress::say(&format!(
+            "DUMP omits compaction rules, so those of the time series in {} are not copied.",
+            dump.name
+        ));
     }
     file.write_all(&checksum.into_end()).and_then(|()| file.flush()).map_err(TransferError::of_file(directory))
 }
@@ -101,13 +108,14 @@ pub(crate) fn pipelines(measured: Vec<(&[u8], u64)>) -> Vec<Vec<&[u8]>> {
     pipelines
 }
 
+/// Returns whether a time series was among the keys.
 fn copy_keys(
     connection: &mut Connection,
     database: u64,
     names: &[&[u8]],
     write: &mut impl FnMut(&[u8]) -> Result<(), TransferError>,
-) -> Result<(), TransferError> {
-    let mut commands = Vec::new();
+) -> Result<bool, TransferError> {
+    let (mut commands, mut has_series) = (Vec::new(), false);
     for name in names {
         encode_command(&[b"DUMP", name], &mut commands);
         // Redis 6 has no PEXPIRETIME.
@@ -123,9 +131,10 @@ fn copy_keys(
                 let unreadable =
                     || TransferError::UnreadableDump { address: connection.address.clone(), key: name.to_vec() };
                 write(&dumped_key(database, name, expire_at, &payload).ok_or_else(unreadable)?)?;
+                has_series |= is_series_payload(&payload);
             }
             (_, _) => return Err(connection.malformed().into()),
         }
     }
-    Ok(())
+    Ok(has_series)
 }

@@ -270,6 +270,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
              TS.MADD *1000(@new 1#000 #.123456789#)",
             "TS.DEL @t|@r 2 1555001|+",
             "TS.DELETERULE @r @1x~1000",
+            "RESTORE @new 0 <@t>",
             "RENAME|COPY @r @~1000",
         ],
     ),

@@ -9,6 +9,7 @@ use super::hashes::Templates;
 use super::index_names::{IndexNames, SEARCH_MODULE};
 use crate::clock::Timestamp;
 use crate::keyspace::types::hash::Field;
+use crate::keyspace::types::time_series::TimeSeries;
 use crate::keyspace::{AnyValue, HashSecret, MemberHasher, ValueType};
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
@@ -202,6 +203,11 @@ impl StoredKey {
     /// Whether Redis needs a module for the value.
     pub(crate) fn is_of_module(&self) -> bool {
         self.body.first() == Some(&kinds::MODULE)
+    }
+
+    /// The settings, labels and links of a time series, without its samples. `None` for another type.
+    pub(crate) fn series_head(&self) -> Option<TimeSeries> {
+        modules::series_head(&self.body, VALUE_BYTES_MAX, MemberHasher::new(HashSecret([0; 4])))
     }
 
     /// Decodes the value, with all the checks of RESTORE.

@@ -6,10 +6,11 @@ use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
 use crate::rdb::modules::items::{END, string};
+use crate::rdb::modules::time_series::SERIES_FORMATS;
 use crate::rdb::modules::vector_set;
 use crate::rdb::modules::{bloom, count_min, cuckoo, json, t_digest, top_k};
 
-type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
+pub type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
 
 /// Each id with its type, and the function that reads the items behind the id.
 const FORMATS: &[(u64, ValueType, ReadFn)] = &[
@@ -54,5 +55,5 @@ pub fn read(input: &mut Input<'_>, hasher: MemberHasher) -> Result<Collection, D
 }
 
 fn format_of(id: u64) -> Option<&'static (u64, ValueType, ReadFn)> {
-    FORMATS.iter().find(|format| format.0 == id)
+    FORMATS.iter().chain(SERIES_FORMATS).find(|format| format.0 == id)
 }

@@ -16,6 +16,14 @@ use crate::transfer::survey::databases;
 
 /// A busy source fills a smaller backlog during one failover of the cluster.
 const BACKLOG_BYTES_ADVISED: u64 = 64 << 20;
+/// Redis applies these settings to new time series, but replicates only the commands.
+const SERIES_DEFAULTS: [(&str, &str); 5] = [
+    ("ts-compaction-policy", ""),
+    ("ts-duplicate-policy", "block"),
+    ("ts-retention-policy", "0"),
+    ("ts-ignore-max-time-diff", "0"),
+    ("ts-ignore-max-val-diff", "0.000000"),
+];
 
 /// Checks that the cluster can follow the source. It takes a connection of its own, because a server that only imitates
 /// Redis may answer the probe of PSYNC with a snapshot.
@@ -39,6 +47,11 @@ pub fn check_source(mut source: Connection, info: &Info) -> Result<(), MigrateEr
     say(&format!("{} has {} in {}.", source.address, keys(info.key_count()), HumanBytes(info.number("used_memory")?)));
     if info.number("repl_backlog_size")? < BACKLOG_BYTES_ADVISED {
         say("Its repl-backlog-size is below 64mb, so a short break in the link may start the copy anew.");
+    }
+    for (name, default) in SERIES_DEFAULTS {
+        if setting(&mut source, name)?.is_some_and(|value| !value.eq_ignore_ascii_case(default)) {
+            say(&format!("Its {name} is not the default. Time series that are created from now on will lack it here."));
+        }
     }
     Ok(())
 }

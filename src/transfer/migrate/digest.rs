@@ -10,6 +10,7 @@ use crate::keyspace::types::cuckoo::CuckooFilter;
 use crate::keyspace::types::json::{Document, Kind, Node, Number};
 use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::keyspace::types::t_digest::TDigest;
+use crate::keyspace::types::time_series::{Direction, TIME_MS_MAX, TimeSeries};
 use crate::keyspace::types::top_k::{Dimensions, TopK};
 use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Value, ValueType};
@@ -61,7 +62,7 @@ fn of_decoded(value: AnyValue) -> u64 {
             ValueType::CountMin => of_count_min(&collection.into()),
             ValueType::TopK => of_top_k(&collection.into()),
             ValueType::TDigest => of_t_digest(&collection.into()),
-            ValueType::TimeSeries => todo!(),
+            ValueType::TimeSeries => of_series(&collection.into()),
             ValueType::VectorSet => of_vector_set(&collection.into()),
             ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
                 unreachable!("these types are walked without being decoded")
@@ -114,6 +115,17 @@ fn of_top_k(sketch: &TopK) -> u64 {
 fn of_t_digest(digest: &TDigest) -> u64 {
     let figures = digest.figures();
     hash((figures.compression, figures.weight(), [figures.min, figures.max].map(|end| (end + 0.0).to_bits())))
+}
+
+/// Leaves out the samples that retention hides, which each side removes at its own pace, and the settings that only
+/// choose an encoding. All NaNs are equal.
+fn of_series(series: &TimeSeries) -> u64 {
+    let (settings, labels) = (series.settings(), series.labels().collect::<Vec<_>>());
+    let ignored = (settings.ignored_ms, settings.ignored_difference.to_bits());
+    let head = hash((settings.retention_ms, settings.duplicate_policy as u64, ignored, labels));
+    series.samples(series.retained_from_ms()..=TIME_MS_MAX, Direction::Forward).fold(head, |sum, sample| {
+        hash((sum, sample.time_ms, (!sample.value.is_nan()).then_some(sample.value.to_bits())))
+    })
 }
 
 /// Leaves out what Redis does not replicate exactly: times, counters, and whether a deleted entry is still pending.

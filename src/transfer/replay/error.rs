@@ -29,6 +29,8 @@ pub enum ReplayError {
     ForeignKey { key: Vec<u8>, type_name: String },
     #[error("database {0} is in use, and Kvorum has only 0 to 15")]
     Database(u64),
+    #[error("Kvorum cannot keep {0}; `kvorum import --dry-run` from the server lists all such rules")]
+    LostRule(String),
 }
 
 impl ReplayError {

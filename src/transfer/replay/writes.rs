@@ -13,7 +13,8 @@ use crate::keyspace::{DATABASE_COUNT, NOTHING_DUE};
 use crate::protocol::{Args, IntegerText, OwnedArgs};
 use crate::rdb::file::StoredKey;
 use crate::slot::KeySlot;
-use crate::transfer::rebuild::{Piece, RESTORE_BYTES_MAX, rebuild};
+use crate::transfer::rebuild::{Piece, rebuild};
+use crate::transfer::time_series::{lost_rules, needs_pieces};
 
 /// A batch is full at either number. One unit may take it beyond them.
 const BATCH_COMMANDS_MAX: usize = 8000;
@@ -78,12 +79,16 @@ impl Writes {
         key: &StoredKey,
         mut empty: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
+        // § Without the rule, the later writes to its source would not reach its destination.
+        if let Some(rule) = lost_rules(key).into_iter().next() {
+            return Err(ReplayError::LostRule(rule).into());
+        }
         self.database = key.database;
         let mut run = |command: &[u8], arguments: &[&[u8]]| {
             self.add_words(&[&[command, &key.name], arguments].concat())?;
             if self.is_full() { empty(self) } else { Ok(()) }
         };
-        if key.expanded_bytes > RESTORE_BYTES_MAX {
+        if needs_pieces(key) {
             let mut send = |piece: Piece<'_>| match piece {
                 Piece::Write(command, arguments) => run(command, arguments),
                 Piece::Measure(..) => Ok(()),

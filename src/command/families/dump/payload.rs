@@ -29,6 +29,8 @@ const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
 /// Linking a vector into a graph compares it with about this many others.
 const LINKING_WORK_PER_BYTE: usize = 1024;
+/// The same for a byte of a time series, in memory or in a payload.
+const SERIES_WORK_PER_BYTE: usize = 1024;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
 /// A longer payload is walked only off the worker.
@@ -91,9 +93,8 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     }
     let has_level_2_streams = db.require_level(3).is_err();
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
-    let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || {
-        open(payload, Reading { hasher, due_at, has_level_2_streams })
-    })?;
+    let value =
+        db.compute(restore_work_bytes(payload), || open(payload, Reading { hasher, due_at, has_level_2_streams }))?;
     if db.recreate(key, value, expiry) {
         db.notify(Event::Restore, key);
     }
@@ -109,6 +110,12 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 /// What the start of a payload takes once its strings are decompressed. Nothing is decoded or checked.
 pub fn restored_bytes_min(payload: &[u8]) -> u64 {
     rdb::expanded_bytes(&payload[..payload.len().min(MEASURED_BYTES_MAX)])
+}
+
+/// A byte of a time series can hold four samples, each of which is coded anew. Its start shows whether it is long.
+fn restore_work_bytes(payload: &[u8]) -> usize {
+    let series_bytes = if rdb::is_series_payload(payload) { restored_bytes_min(payload) as usize } else { 0 };
+    payload.len().saturating_mul(RESTORE_WORK_PER_BYTE).max(series_bytes.saturating_mul(SERIES_WORK_PER_BYTE))
 }
 
 fn restore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
@@ -158,6 +165,9 @@ fn dumped_bytes(entry: Entry<'_>) -> usize {
         Some(value) if value.value_type() == ValueType::Cuckoo => CuckooFilter::from(value).header().table_bytes(),
         Some(value) if value.value_type() == ValueType::CountMin => {
             CountMinSketch::from(value).dimensions().counter_bytes()
+        }
+        Some(value) if value.value_type() == ValueType::TimeSeries => {
+            entry.memory_bytes().saturating_mul(SERIES_WORK_PER_BYTE / DUMP_WORK_PER_BYTE)
         }
         Some(_) | None => entry.memory_bytes(),
     }

@@ -1,0 +1,81 @@
+//! How imports and links to a Redis load time series, and which compaction rules they cannot keep.
+//!
+//! § Only RESTORE can set a rule's open bucket, and only under the key's own name. So a series with links is restored
+//! whole, although it is large. A rule is lost if one of its series is too large even for that, or if its keys are in
+//! different key slots. That is never passed over in silence.
+
+use super::pieces::{PIECE_BYTES_MAX, Run};
+use super::rebuild::RESTORE_BYTES_MAX;
+use crate::keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, TimeSeries};
+use crate::keyspace::{AnyValue, Collection, ValueType};
+use crate::protocol::double_text;
+use crate::rdb::file::{StoredKey, payload_of, shown_key};
+use crate::slot::KeySlot;
+
+/// The largest series that one RESTORE writes. It holds up its group for some seconds.
+const WHOLE_BYTES_MAX: u64 = 128 << 20;
+/// What a sample adds to TS.MADD beside the key.
+const SAMPLE_TEXT_BYTES: usize = 64;
+
+/// Whether the key, of any type, is to be built with several commands.
+pub fn needs_pieces(key: &StoredKey) -> bool {
+    key.expanded_bytes > RESTORE_BYTES_MAX && (key.expanded_bytes > WHOLE_BYTES_MAX || !needs_restore(key))
+}
+
+/// Describes each rule of this key that cannot be kept.
+pub fn lost_rules(key: &StoredKey) -> Vec<String> {
+    let Some(series) = key.series_head() else { return Vec::new() };
+    let (own, is_too_large) = (&key.name[..], key.expanded_bytes > WHOLE_BYTES_MAX);
+    let incoming = series.source().filter(|_| is_too_large).map(|source| (source, own));
+    let rules = series.rules().map(|(destination, _)| (own, destination)).chain(incoming);
+    let describe = |(source, destination): (&[u8], &[u8])| {
+        let reason = if KeySlot::of_key(source) == KeySlot::of_key(destination) {
+            is_too_large.then(|| format!("one of whose series has over {} MiB", WHOLE_BYTES_MAX >> 20))?
+        } else {
+            "whose keys are in different key slots".to_owned()
+        };
+        Some(format!("the compaction rule from {} to {}, {reason}", shown_key(source), shown_key(destination)))
+    };
+    rules.filter_map(describe).collect()
+}
+
+/// Builds the series under the name `key`, without links. § Only the first command can create the key, so the last one
+/// fails if it was evicted. IGNORE is set last because it would drop samples, and the labels so that no query finds an
+/// incomplete series.
+pub fn send_series<E>(key: &[u8], collection: Collection, run: &mut Run<'_, E>) -> Result<(), E> {
+    let mut empty = TimeSeries::from(Collection::new(ValueType::TimeSeries, collection.hasher()));
+    let series = TimeSeries::from(collection);
+    let settings = series.settings();
+    empty.set_settings(Settings { ignored_ms: 0, ignored_difference: 0.0, ..settings });
+    run(b"RESTORE", &[b"0".into(), payload_of(AnyValue::Collection(empty.into()))])?;
+    let mut words = Vec::new();
+    for sample in series.samples(series.retained_from_ms()..=TIME_MS_MAX, Direction::Forward) {
+        let texts = [sample.time_ms.to_string().into_bytes(), double_text(sample.value).into_bytes()];
+        // § This fails. In TS.MADD the error would be one of many replies, and could go unnoticed.
+        if sample.value.is_infinite() {
+            run(b"TS.ADD", &texts)?;
+        }
+        words.extend((!words.is_empty()).then(|| key.to_vec()).into_iter().chain(texts));
+        if words.len() / 3 * (key.len() + SAMPLE_TEXT_BYTES) >= PIECE_BYTES_MAX {
+            run(b"TS.MADD", &std::mem::take(&mut words))?;
+        }
+    }
+    if !words.is_empty() {
+        run(b"TS.MADD", &words)?;
+    }
+    let ignored = [settings.ignored_ms.to_string(), double_text(settings.ignored_difference)].map(String::into_bytes);
+    let labels = series.labels().flat_map(<[_; 2]>::from).map(<[u8]>::to_vec);
+    let options = [b"IGNORE".into()].into_iter().chain(ignored).chain([b"LABELS".into()]).chain(labels);
+    run(b"TS.ALTER", &options.collect::<Vec<_>>())
+}
+
+/// Whether the key is a series that commands cannot build: it has links, or a sum in it has overflowed.
+fn needs_restore(key: &StoredKey) -> bool {
+    let has_infinity = || match key.decode() {
+        Ok(AnyValue::Collection(collection)) => TimeSeries::from(collection)
+            .samples(0..=TIME_MS_MAX, Direction::Forward)
+            .any(|each| each.value.is_infinite()),
+        Ok(AnyValue::String(_)) | Err(_) => false,
+    };
+    key.series_head().is_some_and(|head| head.source().is_some() || head.rules().len() > 0 || has_infinity())
+}
