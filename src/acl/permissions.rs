@@ -75,6 +75,13 @@ impl Permissions {
         Err(AclError::Denied(Denial::new(&self.name, denied.0, denied.1).into()))
     }
 
+    /// Whether the command may read a key that it has found but does not name.
+    pub(crate) fn allows_reading(&self, (row, args): (&Row, &Args<'_>), key: &[u8]) -> bool {
+        let mut steps = GLOB_STEPS_MAX;
+        let mut selectors = self.selectors.iter().filter(|selector| selector.commands.allows(row, args));
+        self.is_unrestricted || selectors.any(|selector| selector.allows_reading(key, &mut steps))
+    }
+
     /// Ignores keys and channels, so the request may have any number of words.
     pub fn allows_command(&self, row: &Row, args: &Args<'_>) -> bool {
         self.selectors.iter().any(|selector| selector.commands.allows(row, args))

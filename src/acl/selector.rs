@@ -144,6 +144,10 @@ impl Selector {
         })
     }
 
+    pub(super) fn allows_reading(&self, key: &[u8], steps: &mut usize) -> bool {
+        self.allows_key(key, READ, steps)
+    }
+
     fn allows_key(&self, key: &[u8], access: u8, steps: &mut usize) -> bool {
         self.keys.iter().any(|pattern| pattern.grants(access) && is_match(&pattern.glob, key, steps))
     }

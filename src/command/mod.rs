@@ -52,10 +52,11 @@ pub use errors::{
     HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
     StringError, TrackingError, TransactionError, WireError,
 };
-pub(crate) use errors::{HotKeysError, SentinelError};
+pub(crate) use errors::{HotKeysError, LabelError, SentinelError};
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 pub(crate) use families::VectorGraphs;
 pub(crate) use families::hyperloglog_registers;
+pub(crate) use families::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 #[cfg(fuzzing)]
 pub(crate) use families::{check_json, check_vector_filter};
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
@@ -81,9 +82,9 @@ pub(crate) use spec::HotKeysCommand;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
     ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,
-    KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn, PubsubCommand, ReadFn, ReadOutcome, Row, Run,
-    ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait,
-    check_reach, check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
+    KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn, PubsubCommand, ReadFn,
+    ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, SubscriptionKind,
+    TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 /// The name of [`Job`] in release 0.1.
 pub(crate) use spec::{Effects, Peak, Precision};

@@ -69,6 +69,7 @@ pub(crate) use results::Results;
 pub use scan::ScanCursor;
 pub use scratch::{NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
+pub(crate) use storage::Signature;
 pub use storage::{Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, SubTable, WrongType};
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
 pub use terms::{Applied, HashSecret, KeyAddress, Marking, Position, SlotState, Time, Value};

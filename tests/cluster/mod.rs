@@ -92,6 +92,7 @@ mod stale_names;
 mod status_page;
 mod stored_data;
 mod time_series;
+mod time_series_labels;
 pub mod tls;
 mod tools;
 mod tracking;

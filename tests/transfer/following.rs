@@ -117,6 +117,8 @@ fn the_forms_that_only_a_primary_sends_and_the_writes_of_modules_are_applied() {
     link.commit("CMS.INITBYDIM sketch 9 2;CMS.INCRBY sketch a 1 b 4294967296");
     // A source with a higher cf-max-expansions adds to a filter that has 32 layers.
     link.commit(&format!("CF.INSERT layers CAPACITY 4 ITEMS{};CF.ADD layers b", " a".repeat(160)));
+    link.commit("TS.CREATE t LABELS k v;TS.CREATE u;TS.MADD t 1 1 u 1 1;TS.INCRBY t 2 TIMESTAMP 5");
+    assert_eq!(say(&mut cluster.nodes[0].connect(), "TS.MGET FILTER k=v"), "t  5 3");
     link.commit("JSON.SET j $ [1];JSON.ARRAPPEND j $ 2;BF.ADD b x;SCRIPT FLUSH;PFCOUNT h");
     assert_eq!(
         say(&mut cluster.nodes[0].connect(), "XRANGE s - +;JSON.GET j;BF.EXISTS b x"),

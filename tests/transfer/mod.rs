@@ -21,6 +21,7 @@ mod sample;
 mod search;
 mod settings;
 mod sources;
+mod time_series;
 pub mod tools;
 mod top_k_and_t_digest;
 mod unattended;

@@ -4,6 +4,7 @@
 
 use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
+use crate::command::errors::label::LabelError;
 use crate::command::errors::t_digest::TDigestError;
 use crate::command::errors::top_k::TopKError;
 use crate::command::errors::tracking::TrackingError;
@@ -188,6 +189,8 @@ pub enum WireError {
     Index(#[from] IndexError),
     #[error(transparent)]
     TimeSeries(#[from] TimeSeriesError),
+    #[error(transparent)]
+    Label(#[from] LabelError),
     #[error(transparent)]
     Pubsub(#[from] PubsubError),
     #[error(transparent)]
@@ -443,7 +446,7 @@ pub enum WireError {
     #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
     UseClusterFailover,
     /// Our own.
-    #[error("ERR Kvorum cannot load or unload modules; JSON, Bloom filters and search are built in")]
+    #[error("ERR Kvorum cannot load or unload modules; those that MODULE LIST names are built in")]
     NoModules,
 }
 

@@ -40,6 +40,7 @@ pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 pub(super) use time_series::revision_bytes;
+pub(crate) use time_series::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use top_k::top_k_bytes;
 pub(crate) use vector_set::VectorGraphs;
 #[cfg(fuzzing)]

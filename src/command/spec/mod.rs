@@ -34,7 +34,8 @@ pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 pub use node_command::{AclCommand, FunctionCommand, HotKeysCommand, ScriptCommand};
 pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
-    LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SearchCommand, SlowlogCommand, TransactionCommand,
+    LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SearchCommand, SlowlogCommand,
+    TransactionCommand,
 };
 pub(crate) use peak::{Growth, Peak, PeakFn, SLACK_BYTES, UNBOUNDED};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};

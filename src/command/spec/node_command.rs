@@ -65,6 +65,16 @@ pub enum NodeCommand {
     Clusterscan,
     Search(SearchCommand),
     HotKeys(HotKeysCommand),
+    Labels(LabelCommand),
+}
+
+/// The queries of time series by label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LabelCommand {
+    QueryIndex,
+    Mget,
+    Mrange,
+    Mrevrange,
 }
 
 /// FT.*; `FT.CURSOR HELP` is `NodeCommand::Help`.

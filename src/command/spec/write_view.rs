@@ -344,6 +344,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         }
     }
 
+    /// § To be called after [`Self::update`] has changed the labels of an existing time series.
+    pub(crate) fn note_new_labels(&mut self, key: &[u8]) {
+        self.buckets.of(key, self.database).note_new_labels(key);
+    }
+
     /// Notes that a value of this size, which is about to be stored, may share the memory of another.
     pub(crate) fn note_shared(&self, bytes: usize) {
         self.buckets.keyspace().note_shared(bytes);

@@ -24,6 +24,7 @@ use crate::keyspace::storage::lookup_counts::LookupCounts;
 use crate::keyspace::storage::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::storage::record::{Discarded, Record};
 use crate::keyspace::storage::rope::Patch;
+use crate::keyspace::storage::series_list::SeriesList;
 use crate::keyspace::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
 use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
 use crate::keyspace::transfer::Captures;
@@ -92,6 +93,8 @@ pub struct Bucket {
     #[expect(clippy::box_collection, reason = "most buckets have none, and there are 16384 buckets")]
     pub(in crate::keyspace) others: Option<Box<Vec<Bucket>>>,
     pub(in crate::keyspace) context: Arc<Context>,
+    /// The time series of this database, if it has any.
+    pub(super) series: Option<Box<SeriesList>>,
 }
 
 /// In this order.
@@ -152,6 +155,7 @@ impl Bucket {
             earliest_noted: i64::MAX,
             others: None,
             context,
+            series: None,
         }
     }
 
@@ -267,7 +271,7 @@ impl Bucket {
     /// False when there is no such key. An expiry in the past leaves the key to its next touch or to active expiry.
     pub fn set_expire(&mut self, key: &[u8], expire_at: Option<Timestamp>) -> bool {
         let Ok(index) = self.find(self.hash(key), key) else { return false };
-        self.change(index, |record| {
+        self.change_in_place(index, |record| {
             record.set_expire(expire_at);
             None
         });
@@ -298,7 +302,7 @@ impl Bucket {
             self.insert(key, patch.into_value(), None);
             return end;
         };
-        self.change(index, |record| Some(record.write(patch)));
+        self.change_in_place(index, |record| Some(record.write(patch)));
         self.record(index).value_len()
     }
 
@@ -313,6 +317,7 @@ impl Bucket {
         let bytes = std::mem::take(&mut self.size).bytes as usize;
         if !self.tables.is_empty() {
             self.mark_stale();
+            self.series = None;
             let tables = std::mem::take(&mut self.tables).into_iter().map(|table| table.table);
             self.context.graveyard.bury_tables(tables, bytes);
         }
@@ -422,8 +427,22 @@ impl Bucket {
         SubTable::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
     }
 
-    /// Changes a record, and accounts for its new size and expiry.
+    /// Changes or replaces a record, and accounts for its new size and expiry.
     pub(in crate::keyspace) fn change(
+        &mut self,
+        index: RecordIndex,
+        change: impl FnOnce(&mut Record) -> Option<Discarded>,
+    ) {
+        let had_series = self.series.is_some() && self.record(index).is_time_series();
+        self.change_in_place(index, change);
+        let record = self.record(index);
+        if had_series || record.is_time_series() {
+            self.relist(record.hash);
+        }
+    }
+
+    /// Like [`Self::change`], for a change that keeps the value's type, and the labels of a time series.
+    pub(super) fn change_in_place(
         &mut self,
         index: RecordIndex,
         change: impl FnOnce(&mut Record) -> Option<Discarded>,
@@ -457,6 +476,7 @@ impl Bucket {
             self.tables.push(TableRef::new(0, Arc::default()));
         }
         self.size.add(&record);
+        let (hash, is_time_series) = (record.hash, record.is_time_series());
         SubTable::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
         self.note_expiries_of(index);
         let reference = &mut self.tables[index.table];
@@ -468,6 +488,9 @@ impl Bucket {
             upper.next_expiry.store(reference.next_expiry.load(Relaxed), Relaxed);
             self.tables.insert(index.table + 1, upper);
         }
+        if is_time_series {
+            self.relist(hash);
+        }
     }
 
     pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
@@ -476,6 +499,9 @@ impl Bucket {
         let record = table.remove(index.record);
         let len = table.len();
         self.size.subtract(&record);
+        if self.series.is_some() && record.is_time_series() {
+            self.relist(record.hash);
+        }
         self.context.graveyard.bury(record.discard());
         if self.is_empty() {
             self.before_losing_tables();

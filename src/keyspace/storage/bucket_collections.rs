@@ -43,7 +43,7 @@ impl Bucket {
         change: &mut dyn FnMut(Collection) -> Collection,
     ) {
         let (hasher, mut is_left) = (self.member_hasher(), true);
-        self.change(index, |record| {
+        self.change_in_place(index, |record| {
             is_left = record.update_collection(hasher, change);
             None
         });

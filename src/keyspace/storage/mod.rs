@@ -1,5 +1,5 @@
 //! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, `body`, and `rope` for long
-//! strings.
+//! strings. `series_list` finds a bucket's time series by their labels.
 
 mod body;
 mod bucket;
@@ -9,6 +9,7 @@ mod lookup_counts;
 mod prefetch;
 mod record;
 mod rope;
+mod series_list;
 mod table;
 
 pub use body::{FLAG_EXPIRES, SHARE_BYTES_MIN, Traits};
@@ -19,4 +20,5 @@ pub use databases::DATABASE_COUNT;
 pub use prefetch::prefetch;
 pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
+pub(crate) use series_list::Signature;
 pub use table::{RECORDS_MAX, SubTable};

@@ -13,6 +13,7 @@ mod fixture;
 mod following;
 mod info;
 mod keyspace;
+mod labels;
 mod led;
 mod peer_answers;
 mod peer_questions;

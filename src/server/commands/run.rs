@@ -102,6 +102,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Function(which) => function::run(which, args, context).await,
         NodeCommand::Script(which) => script::run(which, args, context).await,
         NodeCommand::Search(which) => Box::pin(search::run(which, args, context)).await,
+        NodeCommand::Labels(which) => Box::pin(super::labels::run(which, args, context)).await,
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context).await,

@@ -13,6 +13,7 @@ use crate::raft::{self, Group, NoLeader};
 use crate::server::client::Session;
 use crate::server::leader::{Attempt, refusal_of_flush};
 use crate::server::per_group::keyed::{Failure, run_command, submit_write};
+use crate::server::per_group::labels::find_series;
 use crate::server::per_group::progress::progress_of;
 use crate::server::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
@@ -56,6 +57,9 @@ pub async fn answer_for_group(
             let queries = args.get(1).unwrap_or_default();
             outcome_of(Box::pin(search_group(shared, session, group, (slots, version, room_bytes), queries)).await)
         }
+        Some(Question::Slots(slots, Task::Labels { room_bytes })) if args.len() > 1 => {
+            outcome_of(Box::pin(find_series(shared, session, group, (slots, room_bytes), &args.behind(1))).await)
+        }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {
             // The round trip shares its lane with the messages, and so follows them.
@@ -68,7 +72,7 @@ pub async fn answer_for_group(
         }
         Some(Question::LacksMemory(bytes)) => outcome_of(Ok::<_, Failure>(group.lacks_memory(|| bytes))),
         Some(Question::Digest) => outcome_of(digest(group.clone()).await),
-        Some(Question::Slots(_, Task::Scan { .. } | Task::Flush { .. })) | None => {
+        Some(Question::Slots(_, Task::Scan { .. } | Task::Flush { .. } | Task::Labels { .. })) | None => {
             outcome_of(Err::<(), _>(WireError::Misunderstood))
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
 //! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use
-//! the reads of this folder directly. Searches (`search`) are gathered in both modes.
+//! the reads of this folder directly. Searches and queries by label (`search`, `labels`) are gathered in both modes.
 
 mod answer;
 mod ask_leader;
@@ -10,6 +10,7 @@ mod asking;
 mod digest;
 mod gather;
 mod keyed;
+mod labels;
 mod leaders;
 mod progress;
 mod question;
@@ -22,6 +23,7 @@ pub use asking::ask_once;
 pub use digest::digest_elsewhere;
 pub use gather::{WriteError, read_slots, write_slots};
 pub use keyed::Merge;
+pub(crate) use labels::Labelled;
 pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_messages, is_full_elsewhere};
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};

@@ -1,7 +1,7 @@
 //! The questions that a node asks a group's leader, and their answers.
 //!
 //! ```text
-//! question:  one word with a postcard `Question`, then the words of a `Task::Command` or a `Task::Search`
+//! question:  one word with a postcard `Question`, then the words of a task that has any
 //! answer:    a bulk string with a postcard value, or an error reply
 //! ```
 //!
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{CONFIG_LEVEL, SEARCH_LEVEL};
 use crate::command::WireError;
-use crate::keyspace::{DATABASE_COUNT, KeyCounts};
+use crate::keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
 use crate::raft::Group;
 use crate::server::per_group::progress::Durability;
@@ -56,6 +56,8 @@ pub enum Task<'a> {
     Command,
     /// A `Searched`. `version` is that of the origin's index definitions, and the rows may take `room_bytes`.
     Search { version: u64, room_bytes: usize },
+    /// The `Labelled` of a query of time series by label, whose series may take `room_bytes`.
+    Labels { room_bytes: usize },
 }
 
 impl Task<'_> {
@@ -64,6 +66,7 @@ impl Task<'_> {
         match self {
             Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => CONFIG_LEVEL,
             Self::Search { .. } => SEARCH_LEVEL,
+            Self::Labels { .. } => ValueType::TimeSeries.level(),
         }
     }
 }
@@ -85,7 +88,7 @@ pub struct Drawn {
 }
 
 impl Question<'_> {
-    /// The words to send. `command` is empty except for [`Task::Command`] and [`Task::Search`].
+    /// The words to send. `command` is empty except for [`Task::Command`], [`Task::Search`] and [`Task::Labels`].
     pub fn words(&self, command: &[&[u8]]) -> OwnedArgs {
         let question = postcard::to_stdvec(self).expect("plain data encodes");
         OwnedArgs::from_words(&[&[&question[..]], command].concat())

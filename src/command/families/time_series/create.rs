@@ -31,6 +31,7 @@ fn ts_alter(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
         if series.exists() { options.apply(series) } else { Err(TimeSeriesError::NotFound.into()) }
     };
     db.update(key, alter).map_err(as_module_error)?;
+    db.note_new_labels(key);
     db.notify(Event::TsAlter, key);
     reply.ok();
     Ok(())

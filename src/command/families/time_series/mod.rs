@@ -2,6 +2,7 @@
 
 mod add;
 mod aggregation;
+mod by_label;
 mod cost;
 mod create;
 mod links;
@@ -12,10 +13,11 @@ mod replies;
 
 use crate::command::spec::Family;
 
+pub(crate) use by_label::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
 pub(super) use links::{relink_renamed, unlink};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
-    blocks: &[create::commands, add::commands, links::commands, read::commands],
+    blocks: &[create::commands, add::commands, links::commands, read::commands, by_label::commands],
 };

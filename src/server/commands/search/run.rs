@@ -47,9 +47,10 @@ async fn answer(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<
     Ok(())
 }
 
+/// A query of time series by label counts as a search, since it also reads all groups.
 #[inline]
 pub(crate) fn is_search(row: &Row) -> bool {
-    matches!(row.run, Run::Node(NodeCommand::Search(_)))
+    matches!(row.run, Run::Node(NodeCommand::Search(_) | NodeCommand::Labels(_)))
 }
 
 /// Checks a command that is to be queued, if it or the transaction's first command is a search.

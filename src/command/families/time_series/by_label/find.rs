@@ -1,0 +1,193 @@
+//! One group's part of a query by labels: the matching series of some slots, with the samples that are asked for.
+//!
+//! Series are cloned under their bucket's lock, and their samples are read without it. § A slot is covered only if all
+//! its buckets were owned and outside a transaction while they were read. The caller asks again for the other slots.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::request::{LabelQuery, Wanted};
+use crate::command::errors::{LabelError, WireError};
+use crate::keyspace::types::time_series::{Sample, TimeSeries};
+use crate::keyspace::{Bucket, Entry, Keyspace, Lookup, Time};
+use crate::slot::{Slot, SlotSet};
+
+/// The limit on the memory of one group's part.
+const PART_BYTES_MAX: usize = 256 << 20;
+/// What a series counts for beside its key, its labels and its samples, and what a label does beside its text.
+const SERIES_BYTES: usize = 256;
+const LABEL_BYTES: usize = 64;
+
+/// A series as it goes into the reply. Leaders send it to the client's node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FoundSeries {
+    pub key: Bytes,
+    /// With GROUPBY, only the label that names the group.
+    pub(super) labels: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(super) times_ms: Vec<u64>,
+    /// The same number of values for each time.
+    pub(super) values: Vec<f64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct LabelPart {
+    /// The slots that are covered.
+    pub slots: SlotSet,
+    pub series: Vec<FoundSeries>,
+    /// § A slot was left out because one of its series is due by the clock. Only the log may declare it expired, so the
+    /// caller has to log the time.
+    pub needs_stamp: bool,
+    /// The series did not fit their room, and are incomplete. This estimates what all of them take.
+    pub needed_bytes: Option<usize>,
+    bytes: usize,
+}
+
+struct Matched {
+    key: Bytes,
+    series: TimeSeries,
+    /// The open bucket of the rule that writes to the series, for LATEST.
+    latest: Option<Sample>,
+}
+
+/// A series is due by the clock, but not by the log.
+struct Due;
+
+/// What a query reads, and its bounds.
+pub(crate) struct LabelScope<'a> {
+    pub keyspace: &'a Keyspace,
+    pub database: u8,
+    pub time: Time,
+    /// The memory that the client's node has set aside for this part.
+    pub room_bytes: usize,
+    /// The query fails once this returns true.
+    pub is_over: &'a dyn Fn() -> bool,
+}
+
+impl LabelQuery {
+    /// Reads those of the `wanted` slots that can be read now.
+    pub fn find(&self, wanted: &SlotSet, scope: &LabelScope<'_>) -> Result<LabelPart, WireError> {
+        let mut part = LabelPart::default();
+        for (index, slot) in wanted.iter().enumerate() {
+            if let Some(matches) = self.matches_in(slot, scope, &mut part)? {
+                for matched in matches {
+                    scope.check_time()?;
+                    if part.bytes <= scope.room_bytes
+                        && let Some(found) = self.read(matched)?
+                    {
+                        part.charge(found.content_bytes())?;
+                        part.series.push(found);
+                    }
+                }
+                part.slots.insert(slot);
+            }
+            if part.bytes > scope.room_bytes {
+                part.needed_bytes = Some(part.bytes.saturating_mul(wanted.iter().count()) / (index + 1));
+                break;
+            }
+        }
+        Ok(part)
+    }
+
+    /// `None` if the slot cannot be covered now.
+    fn matches_in(
+        &self,
+        slot: Slot,
+        scope: &LabelScope<'_>,
+        part: &mut LabelPart,
+    ) -> Result<Option<Vec<Matched>>, WireError> {
+        let mut matches: Vec<Matched> = Vec::new();
+        for key_slot in slot.key_slots() {
+            let mut next = Some(0);
+            while let Some(from) = next.filter(|_| part.bytes <= scope.room_bytes) {
+                let (count_before, mut candidate_count, mut is_due) = (matches.len(), 0, false);
+                let step = |bucket: &Bucket| {
+                    let visit = |entry: Entry<'_>| {
+                        candidate_count += 1;
+                        match self.examine(entry, bucket, scope.time) {
+                            Ok(matched) => matches.extend(matched),
+                            Err(Due) => is_due = true,
+                        }
+                    };
+                    bucket.walk_series(from, |signature| self.filter.may_match(signature), visit)
+                };
+                let stepped = scope.keyspace.read_isolated(key_slot, scope.database, step);
+                part.needs_stamp |= is_due;
+                let Some(resume) = stepped.filter(|_| !is_due) else { return Ok(None) };
+                if candidate_count > 0 || resume.is_some() {
+                    scope.check_time()?;
+                    part.charge(matches[count_before..].iter().map(|matched| SERIES_BYTES + matched.key.len()).sum())?;
+                }
+                next = resume;
+            }
+        }
+        Ok(Some(matches))
+    }
+
+    fn examine(&self, entry: Entry<'_>, bucket: &Bucket, time: Time) -> Result<Option<Matched>, Due> {
+        let Some(series) = TimeSeries::of_entry(entry).filter(|series| self.filter.matches(series.labels())) else {
+            return Ok(None);
+        };
+        if entry.expire_at().is_some() && live_series(bucket, entry.key(), time)?.is_none() {
+            return Ok(None);
+        }
+        let is_latest = match &self.wanted {
+            Wanted::Key => return Ok(Some(Matched { key: entry.shared_key(), series, latest: None })),
+            Wanted::Last { is_latest } => *is_latest,
+            Wanted::Range(range, _) => range.is_latest,
+        };
+        entry.note_read(time);
+        // The keys of a rule share a key slot, and therefore this bucket.
+        let source = series.source().filter(|source| is_latest && TimeSeries::can_link(entry.key(), source));
+        let source = source.map(|key| live_series(bucket, key, time)).transpose()?;
+        let open = source.flatten().and_then(|source| source.latest_for(entry.key()));
+        let latest = open.filter(|open| series.last().is_none_or(|last| last.time_ms < open.time_ms));
+        Ok(Some(Matched { key: entry.shared_key(), series, latest }))
+    }
+
+    /// `None` if the series belongs to no group of GROUPBY.
+    fn read(&self, Matched { key, series, latest }: Matched) -> Result<Option<FoundSeries>, WireError> {
+        let labels = match &self.wanted {
+            Wanted::Range(_, Some(grouping)) => match series.labels().find(|(name, _)| *name == grouping.label) {
+                Some((name, value)) => vec![(name.to_vec(), Some(value.to_vec()))],
+                None => return Ok(None),
+            },
+            Wanted::Key | Wanted::Last { .. } | Wanted::Range(_, None) => self.shown.among(series.labels()),
+        };
+        let (times_ms, values) = match &self.wanted {
+            Wanted::Key => Default::default(),
+            Wanted::Last { .. } => latest.or(series.last()).iter().map(|last| (last.time_ms, last.value)).unzip(),
+            Wanted::Range(range, _) => range.run(&series, latest).map(|rows| (rows.times_ms, rows.values))?,
+        };
+        Ok(Some(FoundSeries { key, labels, times_ms, values }))
+    }
+}
+
+impl FoundSeries {
+    /// The memory of its labels and samples.
+    fn content_bytes(&self) -> usize {
+        let labels = self.labels.iter().map(|(name, value)| LABEL_BYTES + name.len() + value.iter().flatten().count());
+        labels.sum::<usize>() + size_of_val(&self.times_ms[..]) + size_of_val(&self.values[..])
+    }
+}
+
+impl LabelPart {
+    fn charge(&mut self, bytes: usize) -> Result<(), LabelError> {
+        self.bytes += bytes;
+        let too_large = LabelError::Limit { what: "bytes in one group's results", max: PART_BYTES_MAX };
+        if self.bytes <= PART_BYTES_MAX { Ok(()) } else { Err(too_large) }
+    }
+}
+
+impl LabelScope<'_> {
+    fn check_time(&self) -> Result<(), LabelError> {
+        if (self.is_over)() { Err(LabelError::TooLong) } else { Ok(()) }
+    }
+}
+
+fn live_series(bucket: &Bucket, key: &[u8], time: Time) -> Result<Option<TimeSeries>, Due> {
+    match bucket.peek(key, time) {
+        Lookup::Hit(entry) => Ok(TimeSeries::of_entry(entry)),
+        Lookup::Miss => Ok(None),
+        Lookup::Due => Err(Due),
+    }
+}

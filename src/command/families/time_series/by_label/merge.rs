@@ -1,0 +1,129 @@
+//! The reply to a query by labels, from the series that all groups have found. Series and groups are sorted by name.
+//!
+//! ```text
+//!                 RESP2, an array of              RESP3, a map of
+//! TS.MGET         [key, labels, sample]           key => [labels, sample]
+//! TS.MRANGE       [key, labels, samples]          key => [labels, {aggregators: [..]}, samples]
+//! with GROUPBY    [label=value, labels, samples]  label=value => [labels, {reducers: [..]}, {sources: [..]}, samples]
+//! ```
+
+use super::find::FoundSeries;
+use super::request::{Grouping, LabelQuery, Shown, Wanted};
+use crate::command::errors::WireError;
+use crate::command::families::time_series::query::{RangeQuery, Rows};
+use crate::command::families::time_series::replies::{begin_entries, reply_sample};
+use crate::keyspace::types::time_series::{Aggregator, Direction, Sample, Tally};
+use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
+
+impl LabelQuery {
+    /// After an error, the reply is incomplete.
+    pub fn reply(&self, mut found: Vec<FoundSeries>, reply: &mut Reply) -> Result<(), WireError> {
+        found.sort_unstable_by(|first, second| first.key.cmp(&second.key));
+        match &self.wanted {
+            Wanted::Key => {
+                reply.set(found.len());
+                found.iter().try_for_each(|series| {
+                    reply.bulk(&series.key);
+                    check_size(reply)
+                })
+            }
+            Wanted::Last { .. } => reply_each(found, reply, |series, reply| {
+                begin_series(&series.key, &series.labels, 0, reply);
+                reply_sample(series.samples().next(), reply);
+            }),
+            Wanted::Range(range, None) => reply_each(found, reply, |series, reply| {
+                begin_series(&series.key, &series.labels, 1, reply);
+                reply_detail("aggregators", range.aggregators().iter().map(|each| each.name().as_bytes()), reply);
+                let width = range.aggregators().len().max(1);
+                Rows { width, times_ms: series.times_ms, values: series.values }.reply(reply);
+            }),
+            Wanted::Range(range, Some(grouping)) => {
+                found.sort_by(|first, second| first.labels.cmp(&second.labels));
+                let groups = found.chunk_by(|first, second| first.labels == second.labels).collect();
+                reply_each(groups, reply, |members, reply| self.reply_group(members, range, grouping, reply))
+            }
+        }
+    }
+
+    fn reply_group(&self, members: &[FoundSeries], range: &RangeQuery, grouping: &Grouping, reply: &mut Reply) {
+        let value = members[0].labels.first().and_then(|(_, value)| value.as_deref()).unwrap_or_default();
+        let keys: Vec<&[u8]> = members.iter().map(|series| &series.key[..]).collect();
+        let (reducer, sources) = (grouping.reducer.name().as_bytes(), keys.join(&b','));
+        let labels = [(&grouping.label[..], value), (b"__reducer__", reducer), (b"__source__", &sources)];
+        let has_details_apart = reply.protocol() == Protocol::Resp3 && matches!(self.shown, Shown::All);
+        let shown = self.shown.among(labels.into_iter().take(if has_details_apart { 1 } else { labels.len() }));
+        begin_series(&[&grouping.label[..], value].join(&b'='), &shown, 2, reply);
+        reply_detail("reducers", [reducer].into_iter(), reply);
+        reply_detail("sources", keys.into_iter(), reply);
+        reduce(members, range, grouping.reducer).reply(reply);
+    }
+}
+
+impl FoundSeries {
+    /// For a series with one value per time.
+    fn samples(&self) -> impl Iterator<Item = Sample> {
+        self.times_ms.iter().zip(&self.values).map(|(time_ms, value)| Sample { time_ms: *time_ms, value: *value })
+    }
+}
+
+/// One sample for each time at which a member has one. § Values are added in the order of their keys, so that rounding
+/// does not depend on where the series lie. Each member was cut to COUNT, which loses none of the first COUNT times.
+fn reduce(members: &[FoundSeries], range: &RangeQuery, reducer: Aggregator) -> Rows {
+    let mut samples: Vec<Sample> = members.iter().flat_map(FoundSeries::samples).collect();
+    match range.direction {
+        Direction::Forward => samples.sort_by_key(|sample| sample.time_ms),
+        Direction::Backward => samples.sort_by_key(|sample| std::cmp::Reverse(sample.time_ms)),
+    }
+    let is_count = matches!(reducer, Aggregator::Count | Aggregator::CountNan | Aggregator::CountAll);
+    let reduced = samples.chunk_by(|first, second| first.time_ms == second.time_ms).map(|simultaneous| {
+        let mut tally = Tally::default();
+        simultaneous.iter().for_each(|sample| tally.add(reducer, *sample, 0));
+        (simultaneous[0].time_ms, if tally.count > 0 || is_count { tally.result(reducer) } else { f64::NAN })
+    });
+    let (times_ms, values) = reduced.take(range.count.unwrap_or(usize::MAX)).unzip();
+    Rows { width: 1, times_ms, values }
+}
+
+fn reply_each<T>(items: Vec<T>, reply: &mut Reply, write: impl Fn(T, &mut Reply)) -> Result<(), WireError> {
+    begin_entries(items.len(), reply);
+    items.into_iter().try_for_each(|item| {
+        write(item, reply);
+        check_size(reply)
+    })
+}
+
+fn check_size(reply: &Reply) -> Result<(), WireError> {
+    if reply.total_len() <= REPLY_BYTES_MAX { Ok(()) } else { Err(WireError::ReplyTooLarge) }
+}
+
+/// Writes a series up to its details, which only RESP3 has, and its samples.
+fn begin_series(name: &[u8], labels: &[(Vec<u8>, Option<Vec<u8>>)], detail_count: usize, reply: &mut Reply) {
+    let is_resp2 = reply.protocol() == Protocol::Resp2;
+    if is_resp2 {
+        reply.array(3);
+        reply.bulk(name);
+    } else {
+        reply.bulk(name);
+        reply.array(2 + detail_count);
+    }
+    begin_entries(labels.len(), reply);
+    for (name, value) in labels {
+        if is_resp2 {
+            reply.array(2);
+        }
+        reply.bulk(name);
+        match value {
+            Some(value) => reply.bulk(value),
+            None => reply.null(),
+        }
+    }
+}
+
+fn reply_detail<'a>(name: &str, words: impl ExactSizeIterator<Item = &'a [u8]>, reply: &mut Reply) {
+    if reply.protocol() == Protocol::Resp3 {
+        reply.map(1);
+        reply.bulk(name.as_bytes());
+        reply.array(words.len());
+        words.for_each(|word| reply.bulk(word));
+    }
+}

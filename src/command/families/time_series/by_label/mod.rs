@@ -1,0 +1,21 @@
+//! TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE, which select series by their labels.
+//!
+//! These commands name no key, so any node answers them for the whole cluster (`server/commands/labels.rs`).
+//!
+//! | file | holds |
+//! |---|---|
+//! | `request` | the commands' lines and their options |
+//! | `filter` | the expressions behind FILTER |
+//! | `find` | one group's part: the matching series with their samples |
+//! | `merge` | the reply from all parts, with GROUPBY |
+
+mod filter;
+mod find;
+mod merge;
+mod request;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use find::{FoundSeries, LabelPart, LabelScope};
+pub(crate) use request::LabelQuery;
+pub(super) use request::commands;
