@@ -85,10 +85,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/mixed_run.rs` answers these"),
         NodeCommand::Readonly => connection::set_readonly(context, true),
         NodeCommand::Readwrite => connection::set_readonly(context, false),
-        NodeCommand::Quit => {
-            context.reply.ok();
-            return Flow::Close;
-        }
+        NodeCommand::Quit => return quit(context),
         NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
         NodeCommand::Command(which) => command_reply_with(&context.shared.command_names, which, args, context.reply),
@@ -138,4 +135,9 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue
+}
+
+fn quit(context: &mut CommandContext<'_>) -> Flow {
+    context.reply.ok();
+    Flow::Close
 }
