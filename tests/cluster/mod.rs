@@ -30,6 +30,7 @@ mod formation;
 mod forwarding;
 mod full_disk;
 mod functions;
+mod further_types;
 mod growing;
 pub mod harness;
 mod hot_keys;
