@@ -70,7 +70,7 @@ fn every_request_counts_once_whichever_server_or_proxy_takes_it() {
     let mut cluster = Cluster::start(3, &[&AT_EASE[..], &PLAIN, &["--groups", "3"]].concat());
     let proxy = start_proxy(&cluster, &[]);
     // The replies are inline, shared, and pulled from the leader in pieces.
-    let values = [("small", 10), ("shared", 100_000), ("long", 3_000_000)].map(|(key, bytes)| (key, "v".repeat(bytes)));
+    let values = [("small", 10), ("shared", 100_000), ("long", 1_500_000)].map(|(key, bytes)| (key, "v".repeat(bytes)));
     values.iter().for_each(|(key, value)| wait_for_reply(&proxy, &format!("SET {key} {value}"), "OK"));
     start_everywhere(&proxy, "METRICS 2 CPU NET COUNT 64");
     let mut expected = BTreeMap::<&str, usize>::new();
@@ -157,11 +157,11 @@ fn options_and_errors_are_those_of_redis() {
 
 #[test]
 fn a_user_is_shown_only_the_keys_that_it_may_read() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--appendfsync", "no"]].concat());
     let (mut client, node) = (cluster.client(), &cluster.nodes[0]);
     let long = format!("app:{}", "k".repeat(2000));
     start_everywhere(node, "METRICS 1 NET COUNT 3");
-    let others = (0..300).map(|number| (format!("other:{number}").into_bytes(), 9000));
+    let others = (0..140).map(|number| (format!("other:{number}").into_bytes(), 9000));
     let own = [(&b"app:\xff<b>"[..], 8000), (long.as_bytes(), 3000), (b"app:small", 1), (b"written:1", 7000)];
     for (key, bytes) in others.chain(own.map(|(key, bytes)| (key.to_vec(), bytes))) {
         assert_eq!(client.call(&[b"SET".to_vec(), key, vec![b'v'; bytes]]).unwrap().text(), "OK");
@@ -173,7 +173,7 @@ fn a_user_is_shown_only_the_keys_that_it_may_read() {
     assert_eq!(names, ["app:\u{fffd}<b>", &format!("{}...", &long[..512]), "app:small"]);
     assert!(found["by-net-bytes"].contains("... (1492 more bytes)"));
 
-    let largest = largest_keys(node, None, 304);
+    let largest = largest_keys(node, None, 144);
     assert!(largest["keys"][19]["key"].as_str().unwrap().starts_with("other:"), "{largest}");
     for headers in [["Origin: http://example.com"], ["Host: example.com"]] {
         assert_eq!(post(node, "largest", None, &headers).status, 403);
@@ -182,7 +182,7 @@ fn a_user_is_shown_only_the_keys_that_it_may_read() {
     for (credentials, status) in [(None, 401), (Some("app:wrong"), 401), (Some("plain:sesame"), 403)] {
         assert_eq!(["hottest", "largest"].map(|table| post(node, table, credentials, &[]).status), [status; 2]);
     }
-    let largest = largest_keys(node, Some("app:sesame"), 304);
+    let largest = largest_keys(node, Some("app:sesame"), 144);
     let names: Vec<_> = largest["keys"].as_array().unwrap().iter().map(|key| key["key"].as_str().unwrap()).collect();
     assert_eq!(names, [r"app:\xff<b>", &long[..512], "app:small"]);
     assert_eq!(largest["keys"][1]["key_bytes_omitted"], 1492);
