@@ -63,9 +63,18 @@ pub fn send_series<E>(key: &[u8], collection: Collection, run: &mut Run<'_, E>) 
     if !words.is_empty() {
         run(b"TS.MADD", &words)?;
     }
-    let ignored = [settings.ignored_ms.to_string(), double_text(settings.ignored_difference)].map(String::into_bytes);
-    let labels = series.labels().flat_map(<[_; 2]>::from).map(<[u8]>::to_vec);
-    let options = [b"IGNORE".into()].into_iter().chain(ignored).chain([b"LABELS".into()]).chain(labels);
+    // § An option counts wherever its keyword first occurs, so each is spelled out ahead of a label of that name.
+    // TS.ALTER never changes the encoding.
+    let options = format!(
+        "RETENTION {} CHUNK_SIZE {} DUPLICATE_POLICY {} ENCODING compressed IGNORE {} {} LABELS",
+        settings.retention_ms,
+        settings.chunk_bytes,
+        settings.duplicate_policy.name(),
+        settings.ignored_ms,
+        double_text(settings.ignored_difference),
+    );
+    let labels = series.labels().flat_map(<[_; 2]>::from);
+    let options = options.split(' ').map(str::as_bytes).chain(labels).map(<[u8]>::to_vec);
     run(b"TS.ALTER", &options.collect::<Vec<_>>())
 }
 

@@ -100,6 +100,16 @@ fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_t
 }
 
 #[test]
+fn a_rename_that_would_end_a_compaction_rule_stops_the_link() {
+    let cluster = Cluster::start(1, &[]);
+    let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
+    link.commit("TS.CREATE a;RENAME a {r}s;TS.CREATE {r}d;TS.CREATERULE {r}s {r}d AGGREGATION sum 10");
+    link.write(&commands("RENAME {r}d other"));
+    let info = || cluster.nodes[0].ask(&["INFO", "replication"]).text();
+    eventually(WAIT, info, || info().contains("the keys of a compaction rule"));
+}
+
+#[test]
 fn a_due_key_is_not_listed_while_the_source_is_quiet() {
     let cluster = Cluster::start(1, &[]);
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");

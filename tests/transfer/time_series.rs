@@ -71,7 +71,8 @@ fn a_large_series_is_imported_in_pieces_unless_it_has_a_rule() {
     }
     let [(source, mut original), (target, mut copy)] = [1, 1].map(start);
     for key in ["alone", "{t}raw"] {
-        say(&mut original, &format!("TS.CREATE {key} ENCODING UNCOMPRESSED DUPLICATE_POLICY LAST LABELS k v"));
+        let options = "RETENTION 0 ENCODING UNCOMPRESSED DUPLICATE_POLICY LAST LABELS retention 30 encoding utf8";
+        assert_eq!(say(&mut original, &format!("TS.CREATE {key} {options}")), "OK");
         for start in (0..140_000).step_by(10_000) {
             let samples: String = (start..start + 10_000).map(|time| format!(" {key} {time} 0.{time}")).collect();
             say(&mut original, &format!("TS.MADD{samples}"));

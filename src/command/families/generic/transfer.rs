@@ -5,7 +5,7 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
-use crate::command::families::time_series::{relink_renamed, unlink};
+use crate::command::families::time_series::{check_followed_rename, relink_renamed, unlink};
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{
     Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
@@ -44,7 +44,7 @@ fn rename(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     let (source, destination) = (args.word()?, args.word()?);
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
     if source != destination {
-        moved.rename(source, destination, db);
+        moved.rename(source, destination, db)?;
     }
     reply.ok();
     Ok(())
@@ -55,7 +55,7 @@ fn renamenx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
     let is_free = db.entry(destination).is_none();
     if is_free {
-        moved.rename(source, destination, db);
+        moved.rename(source, destination, db)?;
     }
     reply.integer(i64::from(is_free));
     Ok(())
@@ -220,12 +220,14 @@ impl Moved {
     }
 
     /// The keys are in different key slots, which a compaction rule cannot span.
-    fn rename(mut self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) {
+    fn rename(mut self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
+        check_followed_rename(source, db)?;
         unlink(&mut self.value);
         db.remove(source);
         self.store(destination, db);
         db.notify(Event::RenameFrom, source);
         db.notify(Event::RenameTo, destination);
+        Ok(())
     }
 }
 

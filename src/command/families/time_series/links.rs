@@ -79,6 +79,20 @@ pub(in crate::command::families) fn unlink(value: &mut AnyValue) {
     }
 }
 
+/// § Redis keeps the rules of a series that is renamed into another key slot. Dropping them would leave a followed copy
+/// silently incomplete, so this error stops the link.
+pub(in crate::command::families) fn check_followed_rename(key: &[u8], db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
+    if db.is_from_redis()
+        && let Ok(Some(series)) = db.get::<TimeSeries>(key)
+    {
+        let pruned = without_stale_links(key, &series, |other| db.get(other).ok().flatten());
+        if pruned.linked_keys().next().is_some() {
+            return Err(TimeSeriesError::RuleAcrossSlots.into());
+        }
+    }
+    Ok(())
+}
+
 /// Moves the links of a series that is about to be renamed within its key slot. A link to the key that it replaces is
 /// dropped. Other values stay as they are.
 pub(in crate::command::families) fn relink_renamed(

@@ -15,7 +15,7 @@ use crate::command::spec::Family;
 
 pub(crate) use by_label::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
-pub(super) use links::{relink_renamed, unlink};
+pub(super) use links::{check_followed_rename, relink_renamed, unlink};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
