@@ -95,7 +95,7 @@ impl Draft<'_> {
                 self.queue(command, arguments)?;
                 // § A redirection can reorder a batch. These small commands then fail or have the same effect. Other
                 // commands are sent one at a time.
-                if matches!(command, b"XADD" | b"HPEXPIREAT") { Ok(()) } else { self.flush() }
+                if matches!(command, b"XADD" | b"HPEXPIREAT" | b"VADD") { Ok(()) } else { self.flush() }
             }
         }
     }

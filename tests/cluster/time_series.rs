@@ -186,3 +186,21 @@ fn series_are_refused_while_a_node_of_release_0_3_is_a_member() {
     let lines = ["TS.CREATE a", "TS.ADD a 1 1", "TS.MADD a 1 1 b 1 1"];
     check(&mut cluster.nodes[0].connect(), &lines.map(|line| (line, "feature level 4")));
 }
+
+#[test]
+fn late_samples_beyond_a_command_s_work_are_refused_and_can_be_sent_again() {
+    if !crate::length::is_long() {
+        return;
+    }
+    let cluster = Cluster::start(1, PLAIN);
+    let client = &mut cluster.nodes[0].connect();
+    client.set_timeout(std::time::Duration::from_secs(120));
+    check(client, &[("TS.CREATE {t}a", "OK"), ("TS.CREATE {t}b", "OK")]);
+    check(client, &[("TS.CREATERULE {t}a {t}b AGGREGATION avg 86400000", "OK")]);
+    let samples =
+        |times: &mut dyn Iterator<Item = u32>| times.map(|time| format!(" {{t}}a {time} 1")).collect::<String>();
+    check(client, &[(&format!("TS.MADD{}", samples(&mut (0..200_000).step_by(2))), "199998")]);
+    let reply = call(client, &format!("TS.MADD{} {{t}}a 300000 1", samples(&mut (1..4000).step_by(2))));
+    assert!(reply.starts_with("1 3 5 ") && reply.ends_with("send this one again 300000"), "{reply:.100}");
+    check(client, &[("TS.MADD {t}a 3999 1", "3999")]);
+}

@@ -76,6 +76,9 @@ pub enum TimeSeriesError {
     #[error("CROSSSLOT TSDB: the keys of a compaction rule must hash to the same slot; give them one {{tag}}")]
     RuleAcrossSlots,
     /// Our own.
+    #[error("ERR TSDB: too many late samples for the compaction rules in one command; send this one again")]
+    TooManyLateSamples,
+    /// Our own.
     #[error("ERR TSDB: more than {max} {what}")]
     Limit { what: &'static str, max: usize },
 }

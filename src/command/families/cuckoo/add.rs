@@ -22,6 +22,11 @@ commands! { [Cuckoo]
 /// item is checked.
 const OPEN_LAYER_COUNT_MAX: usize = 32;
 
+/// § The probes that CF.INSERT may make, and those that each item adds. Ordinary items need far fewer, but copies of one
+/// item open layer after layer, and the group's writes wait meanwhile.
+const INSERT_PROBE_COUNT: usize = 1 << 23;
+const ITEM_PROBE_COUNT: usize = 32;
+
 /// What happens to an item that the filter seems to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Known {
@@ -76,16 +81,18 @@ fn add_one(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut
 fn add_all(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, dimensions) = (args.word()?, parse_insert(known.command(), &mut args)?);
     let (item_count, layer_count_max) = (args.len(), open_layer_count_max(db));
+    let share = if db.is_from_redis() { PROBE_COUNT_MAX } else { INSERT_PROBE_COUNT + item_count * ITEM_PROBE_COUNT };
+    let probe_count_max = share.min(PROBE_COUNT_MAX);
     let work_bytes = |filter: &CuckooFilter| {
         let header = if filter.exists() { filter.header() } else { Header::new(dimensions.unwrap_or(DEFAULTS)) };
         let layer_count = header.layer_count + item_count / header.layer_bytes(0);
         let probe_count = 2 * layer_count + usize::from(header.dimensions.displacement_count);
-        item_count.saturating_mul(probe_count).min(PROBE_COUNT_MAX) * PROBE_WORK_BYTES
+        item_count.saturating_mul(probe_count).min(probe_count_max) * PROBE_WORK_BYTES
     };
     let answers: Vec<_> = db.update_long(key, work_bytes, |filter| {
         open(filter, dimensions, layer_count_max)?;
         let mut probe_count = 0;
-        let add = |item| (probe_count < PROBE_COUNT_MAX).then(|| known.add(filter, item, &mut probe_count));
+        let add = |item| (probe_count < probe_count_max).then(|| known.add(filter, item, &mut probe_count));
         Ok(args.map_while(add).collect())
     })?;
     db.notify_if(answers.contains(&Some(Insertion::Inserted)), Event::Silent, key);

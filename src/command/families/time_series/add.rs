@@ -19,11 +19,15 @@ commands! { [TimeSeries]
     "ts.del"     4 [Write]         key(1, Edit) long_write(566, ts_del) by_request(6, 0);
 }
 
+/// § The work that one TS.MADD may spend on aggregating buckets anew, in bytes copied: about two seconds. Each late
+/// sample reads its whole bucket, on every replica.
+const REVISION_BYTES_MAX: usize = 2 << 30;
+
 fn ts_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, sample) = (args.word()?, parse_sample(&mut args, db)?);
     let options = Options::new(args, "ts.add", db)?;
     let policy = options.policy("on_duplicate")?;
-    reply.integer(add(key, sample, policy, |series| options.apply(series), db)?);
+    reply.integer(add(key, sample, policy, |series| if series.exists() { Ok(()) } else { options.apply(series) }, db)?);
     Ok(())
 }
 
@@ -33,9 +37,23 @@ fn ts_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         return Err(WireError::WrongArity("ts.madd"));
     }
     reply.array(args.len() / 3);
+    // Redis has stored the samples that it passes on.
+    let mut bytes_left = if db.is_from_redis() { usize::MAX } else { REVISION_BYTES_MAX };
     while let Some(key) = args.next() {
-        let refuse = |_: &mut TimeSeries| Err(TimeSeriesError::NotASeries.into());
-        match parse_sample(&mut args, db).and_then(|sample| add(key, sample, None, refuse, db)) {
+        let added = parse_sample(&mut args, db).and_then(|sample| {
+            let admit = |series: &mut TimeSeries| {
+                let bytes = series.revision_bytes(sample.time_ms);
+                if !series.exists() {
+                    return Err(TimeSeriesError::NotASeries.into());
+                } else if bytes > 0 && bytes_left == 0 {
+                    return Err(TimeSeriesError::TooManyLateSamples.into());
+                }
+                bytes_left = bytes_left.saturating_sub(bytes);
+                Ok(())
+            };
+            add(key, sample, None, admit, db)
+        });
+        match added {
             Ok(time_ms) => reply.integer(time_ms),
             Err(error) => error.reply(reply),
         }
@@ -76,18 +94,17 @@ fn parse_sample(args: &mut Argv<'_>, db: &DbMut<'_, '_>) -> Result<Sample, WireE
     Ok(Sample { time_ms: sample_time(time, db)?, value })
 }
 
+/// `prepare` creates a missing series, or refuses the sample.
 #[inline]
 fn add(
     key: &[u8],
     sample: Sample,
     policy: Option<DuplicatePolicy>,
-    create: impl FnOnce(&mut TimeSeries) -> Result<(), WireError>,
+    prepare: impl FnOnce(&mut TimeSeries) -> Result<(), WireError>,
     db: &mut DbMut<'_, '_>,
 ) -> Result<i64, WireError> {
     let change = |series: &mut TimeSeries| {
-        if !series.exists() {
-            create(series)?;
-        }
+        prepare(series)?;
         series.add(sample, policy).map_err(refused)
     };
     match db.update_long(key, |series: &TimeSeries| series.revision_bytes(sample.time_ms), change) {

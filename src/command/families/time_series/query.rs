@@ -12,8 +12,10 @@ use crate::command::parse::Argv;
 use crate::keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, TimeSeries};
 use crate::protocol::Reply;
 
-/// Of one query's result for one series.
-pub(super) const ROW_VALUES_MAX: usize = 10_000_000;
+/// Of one query's result for one series. § The rows take up to 32 MiB, which count under no other limit.
+const ROW_VALUES_MAX: usize = 2_000_000;
+/// What a value and its time usually take in a reply.
+const VALUE_REPLY_BYTES: usize = 40;
 const AGGREGATOR_COUNT_MAX: usize = 16;
 const FILTER_TIMES_MAX: usize = 65_536;
 /// Writing a value into a reply takes about as long as copying this many bytes.
@@ -227,6 +229,10 @@ impl Rows {
     }
 
     pub(crate) fn reply(&self, reply: &mut Reply) {
+        // A reply counts its own growth only for bulk strings, and these rows have none.
+        if let Some(meter) = reply.meter() {
+            meter.add(self.values.len() * VALUE_REPLY_BYTES);
+        }
         reply.array(self.times_ms.len());
         for (time_ms, values) in self.times_ms.iter().zip(self.values.chunks(self.width.max(1))) {
             reply.array(1 + values.len());

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use crate::keyspace::types::cuckoo::filter::{CuckooFilter, FREE, Fingerprint};
 use crate::keyspace::types::cuckoo::header::{Header, Layer};
 
-/// The most probes of one command. They take a few seconds.
+/// The most probes of one command. They can take half a minute.
 pub(crate) const PROBE_COUNT_MAX: usize = 1 << 27;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
