@@ -18,8 +18,13 @@ const ROLES: [(Role, usize, u64); 4] =
 /// A cluster without faults answers within this time.
 const ASK_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE_MS: u64 = 50;
-const NO_KEY_ERRORS: [&str; 2] =
-    ["ERR no such key", "ERR could not perform this operation on a key that doesn't exist"];
+/// How the errors begin that an edit gets if its key is missing, or does not suit it at the moment.
+const STATE_ERRORS: [&str; 4] = [
+    "ERR no such key",
+    "ERR could not perform this operation on a key that doesn't exist",
+    "ERR T-Digest: key ",
+    "ERR TSDB: ",
+];
 /// No fault explains these errors.
 const WRONG_ERRORS: [&str; 5] = ["ERR", "WRONGTYPE", "CROSSSLOT", "NOGROUP", "UNBLOCKED"];
 
@@ -162,7 +167,9 @@ impl Sent {
         };
         let mut values = Vec::new();
         let outcome = match decode_frame(&bytes) {
-            Ok(Some((Frame::Error(error), _))) if NO_KEY_ERRORS.contains(&error.as_str()) => Outcome::Refused,
+            Ok(Some((Frame::Error(error), _))) if STATE_ERRORS.iter().any(|start| error.starts_with(start)) => {
+                Outcome::Refused
+            }
             Ok(Some((Frame::Error(error), _))) if error.starts_with("BUSYGROUP") => Outcome::Done,
             Ok(Some((Frame::Error(error), _))) if WRONG_ERRORS.iter().any(|code| error.starts_with(code)) => {
                 return Err(self.describe(&error));
