@@ -81,7 +81,7 @@ fn damage_elsewhere_imports_nothing() {
         ("a.aof", commands("EVAL return 0"), "logged a script instead of its writes"),
         ("a.aof", commands("EVALSHA 0123 0"), "run BGREWRITEAOF"),
         ("a.aof", commands("SELECT 20;SET k v"), "import from that server with --skip-unsupported"),
-        ("a.aof", commands("SET k v;TS.ADD t 1 1"), "cannot replay the command \"TS.ADD\""),
+        ("a.aof", commands("SET k v;ARSET t 1 1"), "cannot replay the command \"ARSET\""),
         ("a.aof", commands("SET k v;INCR k"), "INCR \"k\" failed"),
         ("a.aof", commands("BF.RESERVE f 1e-323 1;BF.MADD f a b c"), "BF.MADD \"f\" failed"),
         ("a.1.incr.aof", sound[..9].to_vec(), "name its directory"),

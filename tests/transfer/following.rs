@@ -188,7 +188,7 @@ fn the_search_indexes_of_the_source_are_created_altered_and_dropped() {
 fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_it_anew() {
     let mut cluster = Cluster::start(1, &[]);
     for (bytes, reason) in [
-        (commands("MULTI;SET k half;TS.CREATE series;EXEC"), "cannot replay the command \"TS.CREATE\""),
+        (commands("MULTI;SET k half;ARSET array 0 x;EXEC"), "cannot replay the command \"ARSET\""),
         (commands("SELECT 16;SET k v"), "database 16"),
         (b"*1\r\n$999999999999\r\n".to_vec(), "damaged"),
         (commands("LPUSH k v"), "LPUSH \"k\" failed: WRONGTYPE"),
