@@ -19,11 +19,12 @@ const ROLES: [(Role, usize, u64); 4] =
 const ASK_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE_MS: u64 = 50;
 /// How the errors begin that an edit gets if its key is missing, or does not suit it at the moment.
-const STATE_ERRORS: [&str; 4] = [
+const STATE_ERRORS: [&str; 5] = [
     "ERR no such key",
     "ERR could not perform this operation on a key that doesn't exist",
-    "ERR T-Digest: key ",
+    "ERR T-Digest: ",
     "ERR TSDB: ",
+    "CROSSSLOT TSDB: ",
 ];
 /// No fault explains these errors.
 const WRONG_ERRORS: [&str; 5] = ["ERR", "WRONGTYPE", "CROSSSLOT", "NOGROUP", "UNBLOCKED"];

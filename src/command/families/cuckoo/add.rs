@@ -22,7 +22,7 @@ commands! { [Cuckoo]
 /// item is checked.
 const OPEN_LAYER_COUNT_MAX: usize = 32;
 
-/// § The probes that CF.INSERT may make, and those that each item adds. Ordinary items need far fewer, but copies of one
+/// § The probes that CF.INSERT may make, and those that each item adds. Most items need far fewer, but copies of one
 /// item open layer after layer, and the group's writes wait meanwhile.
 const INSERT_PROBE_COUNT: usize = 1 << 23;
 const ITEM_PROBE_COUNT: usize = 32;
