@@ -81,6 +81,11 @@ pub fn cuckoo(input: &[u8]) {
     assert!(added.first().is_none_or(|item| filter.remove(*item)));
 }
 
+/// A line is refused, or is a filter of time series that runs on any labels.
+pub fn label_filter(input: &[u8]) {
+    crate::command::check_label_filter(input);
+}
+
 /// A line is refused, or is a filter of VSIM that runs on any attributes.
 pub fn vector_filter(input: &[u8]) {
     crate::command::check_vector_filter(input);

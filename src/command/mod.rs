@@ -58,7 +58,7 @@ pub(crate) use families::VectorGraphs;
 pub(crate) use families::hyperloglog_registers;
 pub(crate) use families::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 #[cfg(fuzzing)]
-pub(crate) use families::{check_json, check_vector_filter};
+pub(crate) use families::{check_json, check_label_filter, check_vector_filter};
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, can_be_measured, is_amplifying};

@@ -39,6 +39,8 @@ pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
+#[cfg(fuzzing)]
+pub(crate) use time_series::check_label_filter;
 pub(super) use time_series::revision_bytes;
 pub(crate) use time_series::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use top_k::top_k_bytes;

@@ -13,6 +13,8 @@ mod replies;
 
 use crate::command::spec::Family;
 
+#[cfg(fuzzing)]
+pub(crate) use by_label::check_label_filter;
 pub(crate) use by_label::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
 pub(super) use links::{check_followed_rename, relink_renamed, unlink};

@@ -11,11 +11,15 @@
 
 mod filter;
 mod find;
+#[cfg(fuzzing)]
+mod fuzzing;
 mod merge;
 mod request;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use find::{FoundSeries, LabelPart, LabelScope};
+#[cfg(fuzzing)]
+pub(crate) use fuzzing::check_label_filter;
 pub(crate) use request::LabelQuery;
 pub(super) use request::commands;
