@@ -1,7 +1,6 @@
 //! Full disks: reads go on, writes are done or refused, nothing acknowledged is lost, and no node has to be restarted.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -325,16 +324,6 @@ fn nodes_that_are_restarted_while_every_disk_is_full_serve_reads() {
     writer.read_all();
 }
 
-/// The bytes of the node's snapshot of group 1.
-fn snapshot_bytes(node: &Node) -> u64 {
-    let below = |place: &Path| std::fs::read_dir(place).into_iter().flatten().flatten().map(|entry| entry.path());
-    let replicas = below(&node.directory.join("groups"));
-    let own = replicas.filter(|place| place.file_name().is_some_and(|name| name.to_string_lossy().starts_with("1-")));
-    let files = own.flat_map(|place| below(&place).collect::<Vec<_>>());
-    let published = files.filter(|path| path.extension().is_some_and(|extension| extension == "kvs"));
-    published.filter_map(|path| Some(path.metadata().ok()?.len())).max().unwrap_or(0)
-}
-
 #[test]
 fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
     let flags = [FLAGS, &["--disk-free-min", "1mb", "--groups", "1"]].concat();
@@ -351,13 +340,11 @@ fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
         let value = "x".repeat(500_000);
         assert_eq!(client.call(&["SET", &format!("key:{key}"), &value]).expect("answers").text(), "OK");
     }
-    // Whoever leads sends its snapshot, and an old one would fit.
-    let sizes = || cluster.nodes.iter().take(3).map(snapshot_bytes).collect::<Vec<_>>();
-    eventually(
-        MOVE_WAIT,
-        || format!("snapshots are made: {:?}", sizes()),
-        || sizes().iter().all(|bytes| *bytes > 30 << 20),
-    );
+    // Whoever leads sends its snapshot, and an old one would fit. No new one is due until the log outgrows the old one.
+    for node in &cluster.nodes[..3] {
+        let is_large = || take_snapshot(node).metadata().is_ok_and(|file| file.len() > 30 << 20);
+        eventually(MOVE_WAIT, || format!("a snapshot has all the data\n{}", node.log()), is_large);
+    }
     cluster.nodes[added].start();
     let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
     let told = || format!("{}\n{}", status(), cluster.nodes[added].log());
