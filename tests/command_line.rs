@@ -56,6 +56,22 @@ fn completions_name_commands_and_flags_for_each_shell() {
 }
 
 #[test]
+fn each_command_has_a_manual_page_without_the_environments_values() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pages = directory.path().join("man1");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    let output = command.arg("man").arg(&pages).env("KVORUM_REQUIREPASS", "opensesame").output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    let table = [("kvorum", "backup"), ("kvorum-server", "KVORUM_REQUIREPASS"), ("kvorum-cluster-status", "json")];
+    for (name, word) in table {
+        let page = std::fs::read_to_string(pages.join(format!("{name}.1"))).expect(name);
+        assert!(page.contains(word) && !page.contains("opensesame"), "{page}");
+    }
+    let (code, _, errors) = kvorum(&["man", "/dev/null/man1"]);
+    assert!(code == 1 && errors.contains("cannot write to /dev/null/man1"), "{code} {errors}");
+}
+
+#[test]
 fn an_unreadable_config_file_is_named() {
     let (code, _, errors) = kvorum(&["--config", "no-such-file.toml"]);
     assert!(code == 2 && errors.contains("cannot read no-such-file.toml"), "{code} {errors}");

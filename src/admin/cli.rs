@@ -90,6 +90,13 @@ enum Command {
     ///
     /// For example, add this to ~/.bashrc: source <(kvorum completions bash)
     Completions { shell: clap_complete::Shell },
+    /// Write a manual page for each command into a directory.
+    ///
+    /// For example: kvorum man ~/.local/share/man/man1
+    Man {
+        /// Created if it does not exist.
+        directory: PathBuf,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -347,6 +354,7 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
         Command::Server(_) => unreachable!("`server_flags` recognizes every spelling of this command"),
         Command::Proxy(_) => unreachable!("clap sees this command only to print its help"),
         Command::Completions { shell } => print_completions(shell),
+        Command::Man { directory } => told(write_manual_pages(&directory)),
         Command::Local(flags) => local::run_local(&flags),
         Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
             Ok(access) => told(run_cluster(command, &access.unwrap_or_default())),
@@ -390,6 +398,13 @@ fn print_completions(shell: clap_complete::Shell) -> ExitCode {
     clap_complete::generate(shell, &mut Cli::command(), "kvorum", &mut script);
     crate::client::say(String::from_utf8_lossy(&script).trim_end());
     ExitCode::SUCCESS
+}
+
+fn write_manual_pages(directory: &Path) -> Result<String, String> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), directory))
+        .map(|()| format!("Wrote the manual pages to {}.\n", directory.display()))
+        .map_err(|error| format!("cannot write to {}: {error}", directory.display()))
 }
 
 fn wrong_usage(error: &dyn Display) -> ExitCode {
