@@ -132,11 +132,11 @@ fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + u
     let config = Config { maxmemory_clients: MemoryLimit::Bytes(ByteSize(0)), ..Config::default() };
     let parameters = Arc::new(ConfigTable::new(&config));
     let server = Arc::new(Shared::new(shared.replication.clone(), config, None, parameters));
-    let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None);
+    let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Vec::new());
     move || {
         let peer = GatewayPeer { remote: address, local: address };
         let connection = GatewayConnection::open(server.clone(), peer, &runtime).map_err(io::Error::other)?;
-        serving.replace(connection.task);
+        serving.push(connection.task);
         let socket = connection.socket.into_std()?;
         socket.set_nonblocking(false).map(|()| socket)
     }

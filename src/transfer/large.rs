@@ -90,6 +90,12 @@ impl Draft<'_> {
     fn send(&mut self, piece: Piece<'_>) -> Result<(), Setback> {
         match piece {
             Piece::Measure(command, length) => self.flush().and_then(|()| self.measure(command, length)),
+            // These have the same effect in any order. § The first piece goes alone, so that the key gets its expiry.
+            Piece::Write(command @ (b"SADD" | b"HSET" | b"ZADD"), arguments) if self.has_begun => {
+                let words = [&[command, self.temporary_key.as_bytes()], arguments].concat();
+                self.batch.push_unordered(self.key.database, &words);
+                if self.batch.is_full() { self.flush() } else { Ok(()) }
+            }
             Piece::Write(command, arguments) => {
                 self.has_begun = true;
                 self.queue(command, arguments)?;

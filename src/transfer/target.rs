@@ -2,6 +2,8 @@
 //!
 //! Routes are learned from MOVED. A node with `--cluster-enabled no` forwards instead, and so gets everything. When a
 //! node fails, its commands go to the next member. § A command may thus run twice; its [`Outcome`] says so.
+//!
+//! A connection has one commit in flight, so a batch is spread over several connections to each node, its *lanes*.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,14 +21,18 @@ const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long a batch may go without any of its commands being answered.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A batch is sent whole before its replies are read, so they must fit the node's output buffer.
-const BATCH_COUNT_MAX: usize = 3000;
+const LANE_COUNT: usize = 4;
+/// A batch is sent whole before its replies are read, so those of each lane must fit the node's output buffer.
+const LANE_COMMANDS_MAX: usize = 3000;
 const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The codes of errors that pass by themselves.
 const PASSING_ERRORS: [&str; 4] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY"];
 
 /// Opens a connection to the node at an address.
 pub type Dial = Box<dyn FnMut(&HostPort) -> Result<Connection, ClientError>>;
+
+/// The connections to one node. Each is opened when it is first needed.
+type Lanes = [Option<Connection>; LANE_COUNT];
 
 pub struct Target {
     /// The cluster is known to have had no keys at the first contact.
@@ -42,6 +48,7 @@ pub struct Target {
 #[derive(Debug, Default)]
 pub struct Batch {
     commands: Vec<Command>,
+    lane_counts: [usize; LANE_COUNT],
     bytes: usize,
 }
 
@@ -60,13 +67,14 @@ struct Command {
     database: u64,
     key: Vec<u8>,
     slot_index: usize,
+    lane: usize,
     bytes: Vec<u8>,
     is_repeat: bool,
 }
 
 struct Node {
     address: HostPort,
-    connection: Option<Connection>,
+    lanes: Lanes,
 }
 
 /// What one attempt at some commands has come to.
@@ -78,16 +86,28 @@ struct Round {
 }
 
 impl Batch {
-    /// The command is routed by its second word.
+    /// The command is routed by its second word. Commands for one key share a lane, and so keep their order.
     pub fn push(&mut self, database: u64, words: &[&[u8]]) {
-        let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
-        self.bytes += bytes.len();
-        let slot_index = KeySlot::of_key(&key).slot().index();
-        self.commands.push(Command { database, key, slot_index, bytes, is_repeat: false });
+        self.push_to_lane(database, words, |slot_index| slot_index);
+    }
+
+    /// Like `push`, for a command that may run before or after any other of the batch.
+    pub fn push_unordered(&mut self, database: u64, words: &[&[u8]]) {
+        let position = self.commands.len();
+        self.push_to_lane(database, words, |_| position);
     }
 
     pub fn is_full(&self) -> bool {
-        self.commands.len() >= BATCH_COUNT_MAX || self.bytes >= BATCH_BYTES_MAX
+        self.lane_counts.iter().any(|count| *count >= LANE_COMMANDS_MAX) || self.bytes >= BATCH_BYTES_MAX
+    }
+
+    fn push_to_lane(&mut self, database: u64, words: &[&[u8]], lane_of_slot: impl FnOnce(usize) -> usize) {
+        let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
+        let slot_index = KeySlot::of_key(&key).slot().index();
+        let lane = lane_of_slot(slot_index) % LANE_COUNT;
+        self.bytes += bytes.len();
+        self.lane_counts[lane] += 1;
+        self.commands.push(Command { database, key, slot_index, lane, bytes, is_repeat: false });
     }
 }
 
@@ -98,7 +118,7 @@ impl Target {
             was_empty: false,
             has_named_user: false,
             dial,
-            nodes: vec![Node { address: address.clone(), connection: None }],
+            nodes: vec![Node { address: address.clone(), lanes: Lanes::default() }],
             routes: vec![0; SLOT_COUNT],
         }
     }
@@ -112,7 +132,7 @@ impl Target {
         let (has_named_user, access) = (access.user.is_some(), access.clone());
         let mut target = Self::new(address, Box::new(move |node| Connection::open(node, &access, REPLY_WAIT_MAX)));
         target.has_named_user = has_named_user;
-        target.nodes[0].connection = Some(connection);
+        target.nodes[0].lanes[0] = Some(connection);
         if let Some(Frame::Bulk(json)) = status
             && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&json)
         {
@@ -157,9 +177,9 @@ impl Target {
             }
             // All nodes get their commands before any reply is awaited, so that they work in parallel.
             let sent: Vec<_> = by_node.iter().map(|(node, commands)| self.send(*node, database, commands)).collect();
-            for ((node, commands), connection) in by_node.into_iter().zip(sent) {
-                match connection {
-                    Ok(connection) => self.receive(node, connection, commands, &mut round),
+            for ((node, commands), lanes) in by_node.into_iter().zip(sent) {
+                match lanes {
+                    Ok(lanes) => self.receive(node, lanes, commands, &mut round),
                     Err(error) if is_final(&error) => return Err(error.into()),
                     Err(error) => self.leave_node(node, commands, error, &mut round),
                 }
@@ -173,18 +193,27 @@ impl Target {
         Ok(round.outcomes)
     }
 
-    fn send(&mut self, node: usize, database: u64, commands: &[Command]) -> Result<Connection, ClientError> {
-        let Node { address, connection } = &mut self.nodes[node];
-        let mut connection = connection.take().map_or_else(|| (self.dial)(address), Ok)?;
-        connection.select(database)?;
-        connection.send(&commands.iter().map(|command| &command.bytes[..]).collect::<Vec<_>>().concat())?;
-        Ok(connection)
+    /// § The lanes return to their node only when all have been answered. So a failure closes them all, and no reply
+    /// is taken for that of a later command.
+    fn send(&mut self, node: usize, database: u64, commands: &[Command]) -> Result<Lanes, ClientError> {
+        let mut lanes = std::mem::take(&mut self.nodes[node].lanes);
+        let mut requests: [Vec<u8>; LANE_COUNT] = Default::default();
+        for command in commands {
+            requests[command.lane].extend_from_slice(&command.bytes);
+        }
+        for (lane, requests) in lanes.iter_mut().zip(requests).filter(|(_, requests)| !requests.is_empty()) {
+            let connection = lane.take().map_or_else(|| (self.dial)(&self.nodes[node].address), Ok)?;
+            let connection = lane.insert(connection);
+            connection.select(database)?;
+            connection.send(&requests)?;
+        }
+        Ok(lanes)
     }
 
-    fn receive(&mut self, node: usize, mut connection: Connection, commands: Vec<Command>, round: &mut Round) {
+    fn receive(&mut self, node: usize, mut lanes: Lanes, commands: Vec<Command>, round: &mut Round) {
         let mut commands = commands.into_iter();
         while let Some(command) = commands.next() {
-            let reply = match connection.receive() {
+            let reply = match lanes[command.lane].as_mut().expect("the command was sent on it").receive() {
                 Ok(frame) => Ok(frame),
                 Err(ClientError::Refused { message, .. }) if !is_passing(&message) => Err(message),
                 Err(ClientError::Refused { address, message }) => {
@@ -202,7 +231,7 @@ impl Target {
             let Command { database, key, is_repeat, .. } = command;
             round.outcomes.push(Outcome { database, key, reply, is_repeat });
         }
-        self.nodes[node].connection = Some(connection);
+        self.nodes[node].lanes = lanes;
     }
 
     fn leave_node(&mut self, node: usize, unanswered: Vec<Command>, error: ClientError, round: &mut Round) {
@@ -214,7 +243,7 @@ impl Target {
 
     fn index_of(&mut self, address: HostPort) -> usize {
         self.nodes.iter().position(|node| node.address == address).unwrap_or_else(|| {
-            self.nodes.push(Node { address, connection: None });
+            self.nodes.push(Node { address, lanes: Lanes::default() });
             self.nodes.len() - 1
         })
     }
