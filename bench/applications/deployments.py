@@ -17,6 +17,7 @@ from applications.measuring import Address, wait_until
 
 LOOPBACK = "127.0.0.1"
 PEER_PORT_OFFSET = 10_000
+STOP_SECONDS_MAX = 20
 
 
 @dataclass
@@ -74,9 +75,18 @@ class Deployment:
         )
 
 
+def stop(process: subprocess.Popen[bytes]) -> None:
+    """Asks first, because an instrumented binary writes its profile only when it exits."""
+    process.terminate()
+    try:
+        process.wait(STOP_SECONDS_MAX)
+    except subprocess.TimeoutExpired:
+        process.kill()
+
+
 @dataclass
 class Launcher:
-    """Hands out ports and directories. Closing `stack` kills the servers."""
+    """Hands out ports and directories. Closing `stack` stops the servers."""
 
     stack: ExitStack
     directory: str
@@ -100,7 +110,7 @@ class Launcher:
         with open(f"{self.place(address)}.log", "w") as log:
             words = [*command, "--bind", address.host, "--port", str(address.port)]
             process = self.stack.enter_context(subprocess.Popen(words, stdout=log, stderr=log))
-        self.stack.callback(process.kill)
+        self.stack.callback(stop, process)
         deployment.processes[address] = process
 
     def wait_ready(self, deployment: Deployment) -> None:

@@ -15,7 +15,7 @@ def verified(network: Network, name: str) -> configparser.ConfigParser:
     text = (CONF / "systemd" / name).read_text()
     # systemd-analyze wants the program to exist.
     copy = network.directory / name
-    copy.write_text(text.replace("/usr/local/bin/kvorum", str(network.kvorum)))
+    copy.write_text(text.replace("ExecStart=kvorum", f"ExecStart={network.kvorum}"))
     run("systemd-analyze", "verify", "--recursive-errors=no", copy)
     ok(f"systemd: systemd-analyze accepts {name}")
     unit = configparser.ConfigParser(interpolation=None)
