@@ -90,10 +90,13 @@ impl Draft<'_> {
     fn send(&mut self, piece: Piece<'_>) -> Result<(), Setback> {
         match piece {
             Piece::Measure(command, length) => self.flush().and_then(|()| self.measure(command, length)),
-            // These have the same effect in any order. § The first piece goes alone, so that the key gets its expiry.
-            Piece::Write(command @ (b"SADD" | b"HSET" | b"ZADD"), arguments) if self.has_begun => {
-                let words = [&[command, self.temporary_key.as_bytes()], arguments].concat();
-                self.batch.push_unordered(self.key.database, &words);
+            // These have the same effect in any order. § Each brings its own EXPIRE, because any of them may create the
+            // key: a stalled node can deliver one after the import has given that key up.
+            Piece::Write(command @ (b"SADD" | b"HSET" | b"ZADD"), arguments) => {
+                self.has_begun = true;
+                let name = self.temporary_key.as_bytes();
+                let words = [&[command, name], arguments].concat();
+                self.batch.push_unordered(self.key.database, &[&words, &[b"EXPIRE", name, TEMPORARY_KEY_SECONDS]]);
                 if self.batch.is_full() { self.flush() } else { Ok(()) }
             }
             Piece::Write(command, arguments) => {

@@ -88,23 +88,23 @@ struct Round {
 impl Batch {
     /// The command is routed by its second word. Commands for one key share a lane, and so keep their order.
     pub fn push(&mut self, database: u64, words: &[&[u8]]) {
-        self.push_to_lane(database, words, |slot_index| slot_index);
+        self.push_to_lane(database, words, None);
     }
 
-    /// Like `push`, for a command that may run before or after any other of the batch.
-    pub fn push_unordered(&mut self, database: u64, words: &[&[u8]]) {
-        let position = self.commands.len();
-        self.push_to_lane(database, words, |_| position);
+    /// These commands keep their order, but may run before or after any other of the batch.
+    pub fn push_unordered(&mut self, database: u64, commands: &[&[&[u8]]]) {
+        let lane = (0..LANE_COUNT).min_by_key(|lane| self.lane_counts[*lane]);
+        commands.iter().for_each(|words| self.push_to_lane(database, words, lane));
     }
 
     pub fn is_full(&self) -> bool {
         self.lane_counts.iter().any(|count| *count >= LANE_COMMANDS_MAX) || self.bytes >= BATCH_BYTES_MAX
     }
 
-    fn push_to_lane(&mut self, database: u64, words: &[&[u8]], lane_of_slot: impl FnOnce(usize) -> usize) {
+    fn push_to_lane(&mut self, database: u64, words: &[&[u8]], lane: Option<usize>) {
         let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
         let slot_index = KeySlot::of_key(&key).slot().index();
-        let lane = lane_of_slot(slot_index) % LANE_COUNT;
+        let lane = lane.unwrap_or(slot_index % LANE_COUNT);
         self.bytes += bytes.len();
         self.lane_counts[lane] += 1;
         self.commands.push(Command { database, key, slot_index, lane, bytes, is_repeat: false });

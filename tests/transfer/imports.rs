@@ -1,5 +1,6 @@
 //! Imports that meet damage, existing keys, a full cluster and failovers. None needs another program.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::process::Stdio;
 
@@ -94,6 +95,33 @@ fn a_large_list_gets_each_element_once_through_the_crash_of_a_plain_node() {
     assert_eq!(import_through_a_crash(&mut cluster, &record.concat()), "Imported 1 key.\n");
     assert!(cluster.nodes[0].ask(&["LRANGE", "list", "0", "-1"]).text() == elements.join(" "));
     assert_eq!(cluster.nodes[0].ask(&["KEYS", "*"]).text(), "list");
+}
+
+/// § Whichever connection creates the temporary key, it must expire if the import does not get to delete it.
+#[test]
+fn each_piece_of_a_large_set_is_followed_by_an_expiry_on_its_own_connection() {
+    let cluster = Cluster::start(1, &[]);
+    let members = (0..40).flat_map(|number| rdb_string(&format!("{number:04}").repeat(25_000)));
+    fs::write(cluster.directory().join("set.rdb"), rdb(&[b"\x02\x03set\x28".to_vec(), members.collect()].concat()))
+        .unwrap();
+    let mut monitor = cluster.nodes[0].connect();
+    assert_eq!(monitor.call(&["MONITOR"]).unwrap().text(), "OK");
+    assert_eq!(succeed(&cluster, &["import", "set.rdb"]), "Imported 1 key.\n");
+    let mut commands_by_client = BTreeMap::<String, String>::new();
+    loop {
+        let line = monitor.receive().unwrap().text();
+        let [_time, _database, client, command] = line.split(' ').take(4).collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        *commands_by_client.entry(client.to_owned()).or_default() += &command.to_uppercase();
+        if command.eq_ignore_ascii_case(r#""RENAMENX""#) {
+            break;
+        }
+    }
+    let senders: Vec<_> = commands_by_client.values().filter(|commands| commands.contains("SADD")).collect();
+    assert!(senders.len() > 1, "{commands_by_client:?}");
+    assert!(senders.iter().all(|commands| !commands.replace(r#""SADD""EXPIRE""#, "").contains("SADD")), "{senders:?}");
+    assert_eq!(cluster.nodes[0].ask(&["SCARD", "set"]), Reply::Integer(40));
 }
 
 #[test]
