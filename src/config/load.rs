@@ -146,6 +146,7 @@ pub(crate) fn load_unchecked(
     let has_redis_file = from_file.has_redis_file || typed.has_redis_file;
 
     let (mut layered, flags) = (std::mem::take(&mut from_file.flags), &typed.flags);
+    let directory_in_file = layered.iter().rev().find_map(|flag| flag.strip_prefix("--data-dir=").map(PathBuf::from));
     let from_environment = environment_flags(environment)?;
     let overriding = given_in(&matches_of(&from_environment, flags)?);
     layered.extend(from_environment);
@@ -157,7 +158,7 @@ pub(crate) fn load_unchecked(
     let given = given_in(&matches);
     let names_bind = given.contains("bind");
     let mut config = with_directives(Config { syntax, ..config_of(&matches)? }, &from_file, &typed);
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(overridden_directory(directory_in_file, &config));
     config.overrides_password = overriding.contains("requirepass") || config.requirepass_file.is_some();
     persistence.settle(&mut config, &given).map_err(ConfigError::Combination)?;
     settle_security(&mut config, &given, files, &mut warnings)?;
@@ -185,6 +186,13 @@ pub(crate) fn load_unchecked(
         warnings.push("the config file has no bind; unlike Redis, Kvorum does not listen on every address then".into());
     }
     Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings })
+}
+
+/// The systemd unit and the image set the directory, so whoever edits the file may not know that it is overridden.
+fn overridden_directory(in_file: Option<PathBuf>, config: &Config) -> Option<String> {
+    let ignored = in_file.filter(|directory| *directory != config.data_dir)?;
+    let (ignored, used) = (ignored.display(), config.data_dir.display());
+    Some(format!("the config file's data-dir {ignored} is ignored, because a flag or a variable names {used}"))
 }
 
 /// Adds the directives that no flag holds.

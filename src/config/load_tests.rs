@@ -36,6 +36,13 @@ fn flags_win_over_environment_over_file_over_defaults() {
 }
 
 #[test]
+fn a_data_directory_of_the_file_that_is_overridden_gets_a_warning() {
+    let warnings = |flags: &[&str]| load_from("data-dir = '/srv/a'", &[], flags).unwrap().warnings;
+    assert!(warnings(&[]).is_empty() && warnings(&["--data-dir", "/srv/a/"]).is_empty());
+    assert!(warnings(&["--data-dir", "/var/lib/b"])[0].contains("data-dir /srv/a is ignored"));
+}
+
+#[test]
 fn every_form_of_a_value_in_the_file_is_understood() {
     let file = "bind = '127.0.0.1,::1'\nprotected-mode = false\nlog-segment-bytes = 67108864\n\
                 proto-max-bulk-len = '64mb'\ninitial-cluster = ['a:1', '[::2]:2']\nslowlog-log-slower-than = -1\n\
