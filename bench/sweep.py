@@ -23,6 +23,7 @@ from compare_programs import find
 from sweep_cases import FAMILIES, NOT_SWEPT, Family, Kind
 
 MAXMEMORY = 100 * MB
+MAXMEMORY_CLIENTS = 256 * MB
 MEMORY_CAP = 3 << 30
 BULK = 1000
 # Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
@@ -41,14 +42,20 @@ class Cost:
     seconds: float
     met_limit: bool = False
     error: str = ""
+    # The replies of the longest pipeline.
+    reply_bytes: int = 0
 
     def cells(self) -> str:
         return f"{self.peak_bytes // MB}{' (OOM)' * self.met_limit} | {self.seconds * 1000:.0f}"
 
 
-def bound_bytes(value_bytes: int) -> int:
-    """The documented bound, for commands on a value of this size."""
-    return int(1.15 * MAXMEMORY) + 100 * MB + 4 * value_bytes
+def bound_bytes(value_bytes: int, reply_bytes: int = 0) -> int:
+    """The documented bound. The replies to a pipeline of writes stay unread until all its writes are applied."""
+    return int(1.15 * MAXMEMORY) + 100 * MB + 4 * value_bytes + min(reply_bytes, MAXMEMORY_CLIENTS)
+
+
+def value_bytes(node: Node) -> int:
+    return int(ask(node.port, "memory", "usage", "k").strip() or 0)
 
 
 def repetitions(kind: Kind, size: int) -> int:
@@ -71,9 +78,10 @@ def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> l
     return [b"".join(request(line, number) for line in template.split(";")) for number in numbers]
 
 
-def send(port: int, pipelines: list[bytes]) -> list[str]:
-    """Sends each pipeline when the one before is answered, and returns the error replies."""
+def send(port: int, pipelines: list[bytes]) -> tuple[list[str], int]:
+    """Sends each pipeline when the one before is answered. Returns the error replies, and the longest answer's size."""
     errors: list[str] = []
+    longest = 0
     with socket.create_connection(("127.0.0.1", port), timeout=600) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for pipeline in pipelines:
@@ -82,11 +90,12 @@ def send(port: int, pipelines: list[bytes]) -> list[str]:
             replies = bytearray(b"\n")
             while not replies.endswith(PONG):
                 if not (more := connection.recv(MB)):
-                    return [*errors, "the connection was closed"]
+                    return [*errors, "the connection was closed"], longest
                 replies += more
             sender.join()
             errors += (error.decode() for error in re.findall(rb"\n-([A-Z]{3,} [ -~]*)\r", replies))
-    return errors
+            longest = max(longest, len(replies))
+    return errors, longest
 
 
 def fetch(port: int, *words: bytes) -> bytes:
@@ -111,13 +120,14 @@ def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cos
         with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
             peak.write("5")
     before = processor_seconds(nodes[0])
-    errors = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
+    errors, reply_bytes = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
     refused = [error for error in errors if error.startswith(("OOM", "EXECABORT"))]
     return Cost(
         peak_bytes=max(node.status("VmHWM:") for node in nodes),
         seconds=processor_seconds(nodes[0]) - before,
         met_limit=bool(refused),
         error=next((error for error in errors if error not in refused), ""),
+        reply_bytes=reply_bytes if is_pipelined else 0,
     )
 
 
@@ -171,16 +181,19 @@ class Sweep:
             # Valkey has no JSON documents or Bloom filters to dump.
             payload = fetch(peer.port, b"DUMP", b"k") or fetch(leader.port, b"DUMP", b"k")
             blobs |= {b"PAYLOAD": payload, b"LIBRARIES": fetch(peer.port, b"FUNCTION", b"DUMP")}
-            bound = bound_bytes(int(ask(leader.port, "memory", "usage", "k").strip() or 0))
+            first_bytes = largest_bytes = value_bytes(leader)
             for kind, template in loads:
                 requests, term = expand(template, kind, size, blobs), leader.groups("term")
                 for node in (leader, peer):
-                    errors = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
+                    errors, _ = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
                     if errors and (node is leader or not errors[0].startswith(UNKNOWN)):
                         sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
                 own, peers = (measure(group, requests, is_pipelined) for group in ([leader, follower], [peer]))
                 own.error = own.error or ("" if leader.groups("term") == term else "an election")
-                self.report(f"{label} | `{template}`", size, bound, own, peers)
+                grown_bytes = max(first_bytes, value_bytes(leader))
+                self.report(f"{label} | `{template}`", size, bound_bytes(grown_bytes, own.reply_bytes), own, peers)
+                largest_bytes = max(largest_bytes, grown_bytes)
+            bound = bound_bytes(largest_bytes)
             leader.kill()
             self.report(f"{label} | restart", size, bound, recover(leader, follower), None)
             self.report(f"{label} | catching up", size, bound, recover(absent, follower), None)
