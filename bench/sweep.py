@@ -32,7 +32,7 @@ GROWTH_MAX = 30
 SECONDS_MIN = 0.02
 LIBRARY = b"#!lua name=sweep\nredis.register_function('one', function() return 1 end)"
 # Valkey lacks some commands, such as those of JSON.
-UNKNOWN = "ERR unknown command"
+UNKNOWN = ("ERR unknown command", "ERR Unknown command called from script")
 PONG = b"+PONG\r\n"
 
 
