@@ -51,13 +51,14 @@ def names(stem: str) -> list[str]:
 
 
 def measure_set(run: Run) -> Outcome:
-    outcome, sent = repeat(run, "SET", f"{run.prefix}:__rand_int__", VALUE)
+    outcome, _ = repeat(run, "SET", f"{run.prefix}:__rand_int__", VALUE)
     with run.address.connect() as client:
         values = list(filter(None, client.mget(names(f"{run.prefix}:"))))
     expect(set(values), {VALUE.encode()}, "the stored values")
     # The keys are drawn at random, and this many different ones are expected. The margin is over 7 standard deviations.
-    if len(values) < 0.95 * KEYS * (1 - math.exp(-sent / KEYS)):
-        raise RunError(f"{sent} SETs left only {len(values)} keys")
+    # The pilot does not count: redis-benchmark's seed is the time XOR its pid, so both runs can draw the same keys.
+    if len(values) < 0.95 * KEYS * (1 - math.exp(-outcome.requests / KEYS)):
+        raise RunError(f"{outcome.requests} SETs left only {len(values)} keys")
     return outcome
 
 
