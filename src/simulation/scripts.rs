@@ -228,10 +228,11 @@ fn figure_eight(world: &mut World) -> Result<(), String> {
         let term = world.elected(new, FIRST);
         world.pass_until(2000, |world| world.term(old, FIRST) >= term)?;
         world.pass(200)?;
-        // It is gone, and who has the old one's entry is elected and commits it.
+        // The new leader dies, and the keeper of the old one's entry is elected and commits it. Their link stays cut:
+        // what the new leader sent is still under way, and would replace the entry.
         world.kill(new);
         world.isolate(old);
-        rest.iter().for_each(|node| world.heal_both_ways(keeper, *node));
+        rest.iter().filter(|node| **node != new).for_each(|node| world.heal_both_ways(keeper, *node));
         world.pass_until(5000, |world| world.elected(keeper, FIRST) > term)?;
         world.pass(300)?;
         world.network.mend();
