@@ -94,8 +94,9 @@ pub fn with_shortest_digits(reply: &mut Reply) {
 }
 
 /// Redis spells these commands in capitals when it reports a wrong arity, and Kvorum's table spells none so. Redis
-/// cannot copy a vector set.
+/// cannot copy a vector set, and its `attributes-count` misses the attributes of an element that was added with CAS.
 fn is_disputed(request: &[&[u8]]) -> bool {
+    let has = |option: &[u8]| request.contains(&option);
     match request[0] {
         b"COPY" => true,
         b"VCARD" | b"VDIM" | b"VINFO" => request.len() != 2,
@@ -104,7 +105,7 @@ fn is_disputed(request: &[&[u8]]) -> bool {
         b"VRANDMEMBER" => request.len() < 2,
         b"VEMB" => request.len() < 3,
         b"VSIM" | b"VRANGE" => request.len() < 4,
-        b"VADD" => request.len() < 5,
+        b"VADD" => request.len() < 5 || (has(b"CAS") && has(b"SETATTR")),
         _ => false,
     }
 }
