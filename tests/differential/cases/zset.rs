@@ -123,7 +123,8 @@ fn by_value(reply: &mut Reply) {
     let number = str::from_utf8(&reply.text).ok().and_then(|text| text.parse::<f64>().ok());
     let is_double = matches!(reply.kind, b'$' | b',');
     if let Some(number) = number.filter(|number| is_double && (*number == 0.0 || reply.text.len() > 16)) {
-        reply.text = format!("{:e}", number + 0.0).into_bytes();
+        // In the servers' notation, because the other one's digits may be few enough to stay as they are.
+        reply.text = format!("{:e}", number + 0.0).replace('e', "e+").replace("+-", "-").into_bytes();
     }
     reply.items.iter_mut().for_each(by_value);
 }
