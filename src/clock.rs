@@ -80,6 +80,39 @@ impl Boottime {
     }
 }
 
+/// A limit on the processor time of work that stays on one thread. § Waiting for a core does not count, or work that
+/// fits its limit would fail at every try on a busy machine.
+#[derive(Debug)]
+pub(crate) struct ProcessorLimit {
+    left: Duration,
+    /// The thread's clock costs a system call, so it is read only when the limit may have been reached.
+    next_reading: Boottime,
+    last_reading: Option<Boottime>,
+}
+
+impl ProcessorLimit {
+    /// Counting begins after this time, which most work never reaches.
+    const UNCOUNTED: Duration = Duration::from_micros(200);
+
+    pub fn new(left: Duration) -> Self {
+        Self { left, next_reading: Boottime::now().saturating_add(Self::UNCOUNTED), last_reading: None }
+    }
+
+    pub fn is_reached(&mut self, now: Boottime) -> bool {
+        if now >= self.next_reading {
+            let reading = Boottime::read(ClockId::ThreadCPUTime);
+            let last = self.last_reading.replace(reading).unwrap_or(reading);
+            self.spend(reading.saturating_since(last));
+            self.next_reading = now.saturating_add(self.left);
+        }
+        self.left.is_zero()
+    }
+
+    pub fn spend(&mut self, time: Duration) {
+        self.left = self.left.saturating_sub(time);
+    }
+}
+
 /// The time until the next multiple of `period` since boot. Periodic tasks that sleep for this long wake their thread
 /// together, and not once each.
 pub(crate) fn until_tick(period: Duration) -> Duration {

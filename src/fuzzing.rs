@@ -8,12 +8,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::clock::Timestamp;
 use crate::command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
+use crate::group::fuzzing::contents;
+pub use crate::group::fuzzing::snapshot;
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::cuckoo::{self, CuckooFilter, Fingerprint};
 use crate::keyspace::{Applied, Collection, HashSecret, Keyspace, MemberHasher, Position, SlotState, Time, ValueType};
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::raft::fuzzing::contents;
-pub use crate::raft::fuzzing::{log, messages, snapshot};
+pub use crate::raft::fuzz_messages as messages;
+pub use crate::raft::log::fuzzing::log;
 pub use crate::script::fuzzing::{cjson, cmsgpack, structs};
 use crate::slot::Slot;
 

@@ -7,36 +7,41 @@
 //! # What belongs where
 //!
 //! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 3 are pure: apart from
-//! `clock`, `workers`, `platform`, `tls` and two timers of `script`, they use no clock, task, socket or file.
+//! `clock`, `task`, `workers`, `platform`, `ledger`, `tls` and two timers of `script`, they use no clock, task, socket
+//! or file.
 //!
 //! | Layer | Module | Holds |
 //! |---|---|---|
-//! | 0 | [`slot`], [`clock`], [`random`] | key hashing, time, random numbers |
+//! | 0 | [`slot`], `hash_secret`, [`clock`], [`random`] | key hashing, time, random numbers |
 //! | 0 | [`config`], [`metrics`], [`workers`] | settings, metrics, worker threads |
+//! | 0 | `collections`, `task` | maps and spawning in forms that cost little to compile |
 //! | 0 | `planted` | bugs that the simulation switches on to prove that it finds them |
 //! | 0 | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
 //! | 1 | [`protocol`] | RESP2 and RESP3: bytes to requests, replies to bytes |
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
+//! | 1 | `ledger` | the node's memory limit, and the grants that are taken from it |
 //! | 1 | [`tls`] | certificates and encrypted connections |
 //! | 2 | `rdb` | Redis's format for values and for whole files |
 //! | 2 | `search` | the engine of `FT.*`: definitions, queries, indexes, vectors, aggregates |
 //! | 3 | [`command`] | the command table, each command's function, the op codec, error replies |
 //! | 3 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
 //! | 4 | [`acl`] | ACL rules and files, and the check of a request against them |
-//! | 4 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
+//! | 4 | [`raft`] | the log, snapshot files, leases and the transport, which know nothing of the data |
 //! | 4 | `daemon` | logging, signals and service managers |
-//! | 5 | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
-//! | 6 | `replication` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
-//! | 7 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
-//! | 7 | `files` | configuration files, and records of what a node was started with |
-//! | 8 | [`server`] | client connections, pipelines, the commands that a node answers itself |
-//! | 8 | `client` | the connection of the operator's commands to a server |
-//! | 9 | `web` | the HTTP port: probes, metrics, the status page and the API |
-//! | 9 | `transfer` | imports, backups, and following a Redis |
-//! | 10 | [`node`] | wiring the layers together; starting and stopping them in order |
-//! | 11 | [`admin`] | the command line |
-//! | 11 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
+//! | 5 | `group` | one replica of a group: proposing and applying writes, snapshots, memory limits, indexes |
+//! | 6 | `offline` | replaying data directories without Raft |
+//! | 6 | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
+//! | 7 | `replication` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
+//! | 8 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
+//! | 8 | `files` | configuration files, and records of what a node was started with |
+//! | 9 | [`server`] | client connections, pipelines, the commands that a node answers itself |
+//! | 9 | `client` | the connection of the operator's commands to a server |
+//! | 10 | `web` | the HTTP port: probes, metrics, the status page and the API |
+//! | 10 | `transfer` | imports, backups, and following a Redis |
+//! | 11 | [`node`] | wiring the layers together; starting and stopping them in order |
+//! | 12 | [`admin`] | the command line |
+//! | 12 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where
 //! the long-lived tasks are. `docs/internals/contributing.md` shows how to add a command.
@@ -50,15 +55,20 @@ mod bootstrap;
 mod client;
 pub mod clock;
 pub mod cluster;
+mod collections;
 pub mod command;
 pub mod config;
 mod daemon;
 mod files;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod group;
+mod hash_secret;
 pub mod keyspace;
+mod ledger;
 pub mod metrics;
 pub mod node;
+mod offline;
 mod planted;
 mod platform;
 pub mod protocol;
@@ -73,6 +83,7 @@ pub mod server;
 #[cfg(test)]
 mod simulation;
 pub mod slot;
+mod task;
 pub mod tls;
 mod transfer;
 mod web;

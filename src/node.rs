@@ -6,7 +6,7 @@
 //!
 //! # Tasks
 //!
-//! These are the node's own long-lived tasks. The others are listed in the `mod.rs` of `server`, `raft/group` and
+//! These are the node's own long-lived tasks. The others are listed in the `mod.rs` of `server`, `group/replica` and
 //! `replication`.
 //!
 //! | task | wakes on | does | in |
@@ -71,6 +71,7 @@ use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::raft::{self, RealDisk};
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::task::{self, Spawn};
 use crate::web::{Health, keep_metrics, responder, serve_pages, watch_health};
 use crate::workers::Workers;
 use crate::{platform, rebalance};
@@ -97,6 +98,7 @@ pub extern "C" fn prepare_memory() {
 pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     let logs = init_node_logging(&loaded.config)?;
     abort_on_panic();
+    platform::restore_process_name();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     surroundings::settle(&mut loaded)?;
     let rendered = crate::metrics::install();
@@ -180,9 +182,10 @@ async fn serve(
         replication.members.learn_ended_groups().await;
     }
     flags.start(&replication, &mut background).await;
-    let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
+    let coordinating = task::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters));
     shared.observe_groups();
+    background.start(resident::keep_small(shared.clone(), Some(log.clone()), workers.handles().to_vec()));
     if is_restart {
         replication.settings.catch_up_config().await;
     }
@@ -193,7 +196,6 @@ async fn serve(
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
-    background.spawn(resident::keep_small(shared.clone(), Some(log.clone()), workers.handles().to_vec()));
     tracing::info!(port = config.port, address = %replication.peers.address(), "serving clients");
     service.report_started();
 
@@ -227,6 +229,8 @@ fn parameters_of(config: &mut Config) -> Result<ConfigTable, NodeError> {
         tracing::warn!("the size of this machine's memory is unknown, so a percentage in maxmemory means no limit");
         0
     });
+    let memory_bytes =
+        Some(config.memory_limit.0).filter(|set| (1..memory_bytes).contains(set)).unwrap_or(memory_bytes);
     Ok(ConfigTable::new(config).with_clients_max(clients_max).with_memory_bytes(memory_bytes))
 }
 
@@ -238,45 +242,46 @@ fn start_reporting(
     rendered: Rendered,
     logs: LogControl,
 ) {
-    background.spawn(watch_health(shared.clone(), health));
-    background.spawn(keep_metrics(rendered, shared.clone()));
-    background.spawn(crate::server::record_traffic(shared.clone()));
-    background.spawn(follow_log_level(shared.parameters.clone(), logs));
+    background.start(watch_health(shared.clone(), health));
+    background.start(keep_metrics(rendered, shared.clone()));
+    background.start(crate::server::record_traffic(shared.clone()));
+    background.start(follow_log_level(shared.parameters.clone(), logs));
 }
 
 /// Starts the background tasks that need nothing but the running node.
 fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig) {
     let (replication, config) = (&shared.replication, &shared.config);
-    background.spawn(rebalance::drive(replication.clone()));
-    background.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    background.spawn(replication.members.clone().watch_membership());
-    background.spawn(replication.members.clone().find_peers(formation.intent.addresses.clone()));
-    background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
-    background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+    background.start(rebalance::drive(replication.clone()));
+    background.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
+    background.start(replication.members.clone().watch_membership());
+    background.start(replication.members.clone().find_peers(formation.intent.addresses.clone()));
+    background.start(replication.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
+    background.start(rebalance::schedule(replication.clone(), config.node_down_after()));
+    background.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     if replication.replicas.topology().storage() == Storage::Disk {
-        background.spawn(replication.members.clone().watch_ended_groups());
-        background.spawn(history::keep_history(shared.clone()));
-        background.spawn(raft::watch_space(
+        background.start(replication.members.clone().watch_ended_groups());
+        background.start(history::keep_history(shared.clone()));
+        background.start(raft::watch_space(
             replication.replicas.space().clone(),
             config.data_dir.clone(),
             config.disk_free_min.0,
         ));
     }
-    background.spawn(warn_of_loopback(config.clone(), replication.clone()));
-    background.spawn(replication.reports.clone().watch_stalls());
-    background.spawn(replication.members.clone().report_rollbacks());
-    background.spawn(replication.settings.clone().roll_out_key());
-    background.spawn(replication.members.clone().forget_absent_proxies());
-    background.spawn(relay_messages(shared.clone()));
-    background.spawn(end_moved_subscriptions(shared.clone()));
-    background.spawn(meeting::answer(shared.clone()));
-    background.spawn(notify_clients(shared.clone()));
-    background.spawn(crate::server::run_saves(shared.clone()));
-    background.spawn(crate::transfer::keep_link(shared.clone()));
-    background.spawn(crate::server::answer_peers(shared.clone()));
+    background.start(warn_of_loopback(config.clone(), replication.clone()));
+    background.start(replication.reports.clone().watch_stalls());
+    background.start(replication.members.clone().report_rollbacks());
+    background.start(replication.settings.clone().roll_out_key());
+    background.start(replication.members.clone().forget_absent_proxies());
+    background.start(relay_messages(shared.clone()));
+    background.start(end_moved_subscriptions(shared.clone()));
+    background.start(meeting::answer(shared.clone()));
+    background.start(notify_clients(shared.clone()));
+    background.start(crate::server::run_saves(shared.clone()));
+    background.start(crate::transfer::keep_link(shared.clone()));
+    background.start(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
-    background.spawn(replication.members.clone().record_mode(is_plain));
-    background.spawn(replication.settings.clone().record_zone());
+    background.start(replication.members.clone().record_mode(is_plain));
+    background.start(replication.settings.clone().record_zone());
 }
 
 /// § Checks the ports before the node founds or joins a cluster, where a node that cannot serve would become a member

@@ -46,6 +46,8 @@ pub enum Bug {
     EachReplicaChooses,
     /// A replica spares a victim that its own access mark shows as used.
     EvictionAsksOwnMark,
+    /// Apply waits for memory that is promised to a holder which waits for apply.
+    ApplyWaitsForItself,
     ReadOvertakesWrite,
     /// A transaction's buckets are not marked busy while it is applied.
     ReadInsideTransaction,
@@ -58,7 +60,7 @@ pub enum Bug {
     /// A watching transaction is evaluated on top of scripts that were evaluated before its WATCH, and are still in
     /// flight.
     WatchMissesScriptInFlight,
-    /// The writes of a stopped script stay in the scratch keyspace, which is installed.
+    /// The writes of a stopped script stay in the scratch keyspace, where later requests see them.
     StoppedWritesAreKept,
     /// A watch still counts when its replica leads again after another one has led.
     WatchOutlivesLeadership,
@@ -96,6 +98,8 @@ pub enum Bug {
     ForgottenWithReplicas,
     /// A restarted node runs its replicas in memory again, empty and under their old ids.
     RestartKeepsReplicaIds,
+    /// A replica that has dropped its keys for a snapshot takes entries and stands for election.
+    ElectedWithoutKeys,
     /// A search runs on the last cut, whatever was marked since.
     SearchAwaitsNoCut,
     /// A search runs although some of its buckets are stale.

@@ -3,8 +3,10 @@
 use std::net::TcpListener;
 use std::process::{Command, Output};
 
+use crate::harness::KVORUM;
+
 fn kvorum(words: &[&str]) -> (i32, String, String) {
-    let program = env!("CARGO_BIN_EXE_kvorum");
+    let program = KVORUM;
     let Output { status, stdout, stderr } = Command::new(program).args(words).output().expect("the binary runs");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     (status.code().expect("it was not killed"), text(stdout), text(stderr))
@@ -59,7 +61,7 @@ fn completions_name_commands_and_flags_for_each_shell() {
 fn each_command_has_a_manual_page_without_the_environments_values() {
     let directory = tempfile::tempdir().expect("a directory");
     let pages = directory.path().join("man1");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    let mut command = Command::new(KVORUM);
     let output = command.arg("man").arg(&pages).env("KVORUM_REQUIREPASS", "opensesame").output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     let table = [("kvorum", "backup"), ("kvorum-server", "KVORUM_REQUIREPASS"), ("kvorum-cluster-status", "json")];

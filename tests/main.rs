@@ -1,12 +1,16 @@
 //! The one integration-test binary: a single link, and tests that start real nodes can share their harness.
 
+#![allow(clippy::disallowed_methods, reason = "the library's own spawns are private")]
+
 mod cluster;
+mod code_size;
 mod command_line;
 mod differential;
 mod docs;
 mod faults;
-mod host;
-mod length;
+mod harness;
 mod public_paths;
+#[cfg(target_os = "linux")]
+mod soak;
 mod tidy;
 mod transfer;

@@ -11,6 +11,8 @@ mod imports;
 mod layers;
 #[path = "tidy/levels.rs"]
 mod levels;
+#[path = "tidy/manual.rs"]
+mod manual;
 #[path = "tidy/source.rs"]
 mod source;
 

@@ -6,11 +6,15 @@
 pub mod clock;
 #[path = "../../src/cluster/mod.rs"]
 pub mod cluster;
+#[path = "../../src/collections.rs"]
+mod collections;
 #[path = "../../src/command/mod.rs"]
 pub mod command;
 // Of `config`, these layers use only the types of settings.
 #[path = "../../src/config/units.rs"]
 pub mod config;
+#[path = "../../src/hash_secret.rs"]
+mod hash_secret;
 #[path = "../../src/keyspace/mod.rs"]
 pub mod keyspace;
 #[path = "../../src/planted.rs"]

@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 use super::error::{FileError, Mistake, RuleError};
 use super::user::{User, check_name, split_words};
 use crate::cluster::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
+use crate::collections::CollectTree;
 use crate::command::WireError;
 use crate::config::{Config, PubsubDefault, Secret};
 
@@ -126,7 +127,7 @@ impl UserFile {
         } else {
             stored.file_of(node).map(|record| record.names.clone()).unwrap_or_default()
         };
-        let mut edits: UserEdits = dropped.into_iter().map(|name| (name, None)).collect();
+        let mut edits: UserEdits = dropped.into_iter().map(|name| (name, None)).collect_tree();
         edits.extend(self.users.iter().map(|(name, rules)| (name.clone(), Some(rules.clone()))));
         edits
     }

@@ -7,6 +7,7 @@ use super::error::FileError;
 use super::file::UserFile;
 use super::user::{DEFAULT_USER, User};
 use crate::cluster::{NodeId, StoredUsers, UserEdits};
+use crate::collections::CollectTree;
 use crate::config::Config;
 
 pub(crate) struct GivenUsers<'a> {
@@ -41,7 +42,7 @@ impl GivenUsers<'_> {
         }
         let named = earlier.into_iter().flat_map(|earlier| &earlier.names);
         let mut edits: UserEdits =
-            named.filter(|name| !self.file.users.contains_key(*name)).map(|name| (name.clone(), None)).collect();
+            named.filter(|name| !self.file.users.contains_key(*name)).map(|name| (name.clone(), None)).collect_tree();
         let (is_empty, nothing) = (self.file.users.is_empty(), UserFile::default().record());
         // § Loading a copy of the latest file again would undo the commands that have changed users since.
         if is_empty || stored.latest_file() != Some(&record) {
@@ -69,7 +70,9 @@ impl GivenUsers<'_> {
     pub fn password_edits(&self, stored: &StoredUsers, is_withdrawn: impl Fn(&[u8]) -> bool) -> UserEdits {
         let password = self.config.requirepass.0.as_bytes();
         let user = default_user(stored).filter(|user| !password.is_empty() && user.hashes().any(&is_withdrawn));
-        user.map(|user| (DEFAULT_USER.to_vec(), Some(user.with_only_password(password).rules()))).into_iter().collect()
+        user.map(|user| (DEFAULT_USER.to_vec(), Some(user.with_only_password(password).rules())))
+            .into_iter()
+            .collect_tree()
     }
 }
 

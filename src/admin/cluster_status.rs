@@ -5,9 +5,16 @@ use std::time::Duration;
 use crate::client::{Access, Connection};
 use crate::cluster::ClusterStatus;
 use crate::config::HostPort;
-use crate::web::table;
+use crate::web::{Verdict, table};
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
+
+#[derive(serde::Serialize)]
+struct Report {
+    #[serde(flatten)]
+    status: ClusterStatus,
+    health: Verdict,
+}
 
 /// The text to print.
 pub fn cluster_status(node: &HostPort, access: &Access, json: bool) -> Result<String, String> {
@@ -16,7 +23,8 @@ pub fn cluster_status(node: &HostPort, access: &Access, json: bool) -> Result<St
     let status: ClusterStatus =
         serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))?;
     if json {
-        return Ok(serde_json::to_string_pretty(&status).expect("a status has only string keys"));
+        let report = Report { health: Verdict::of(&status), status };
+        return Ok(serde_json::to_string_pretty(&report).expect("a status has only string keys"));
     }
     Ok(table(&status))
 }

@@ -22,6 +22,8 @@ use crate::client::{Access, AccessError, AccessFlags, check_started};
 use crate::config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_proxy};
 use crate::daemon::{shutdown_signal, stopped};
 use crate::files::{load_proxy_settings, load_settings};
+use crate::platform;
+use crate::task::{self, Spawn};
 use crate::tls::IdentityFiles;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -99,6 +101,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let given = load_settings(&plans[0].flags)?.config;
     spread_ports(&mut plans, &given);
     spread_files(&mut plans, &given);
+    divide_memory(&mut plans, &given, platform::memory_bytes_max());
     let access = AccessFlags::default().resolve_with(&given)?;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
     let mut proxy = plans.pop_if(|plan| plan.is_proxy);
@@ -118,7 +121,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let mut nodes = JoinSet::new();
     for plan in &plans {
         let (child, log) = spawn_node(plan)?;
-        nodes.spawn(run_node(plan.clone(), child, log, stop_seen.clone()));
+        nodes.start(run_node(plan.clone(), child, log, stop_seen.clone()));
     }
     announce(&plans, &dir, &given);
     let outcome = tokio::select! {
@@ -132,6 +135,13 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
         say("Stopped.");
     }
     outcome
+}
+
+/// Gives each process an equal share of the machine's memory, unless the limit is set.
+fn divide_memory(plans: &mut [NodePlan], given: &Config, machine_bytes: Option<u64>) {
+    let Some(bytes) = machine_bytes.filter(|_| given.memory_limit.0 == 0) else { return };
+    let megabytes = ((bytes / plans.len() as u64) >> 20).max(64);
+    plans.iter_mut().for_each(|plan| plan.flags.push(format!("--memory-limit={megabytes}mb")));
 }
 
 fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
@@ -201,8 +211,8 @@ fn check_ports(plans: &[NodePlan]) -> Result<(), LocalError> {
 fn spawn_node(plan: &NodePlan) -> Result<(Child, File), LocalError> {
     let in_log = |source| LocalError::Directory { path: plan.log.clone(), source };
     let log = File::options().create(true).append(true).open(&plan.log).map_err(in_log)?;
-    let program = std::env::current_exe().map_err(LocalError::Spawn)?;
-    let child = Command::new(program)
+    let program = crate::platform::own_program().map_err(LocalError::Spawn)?;
+    let child = Command::from(program)
         .arg(plan.subcommand())
         .args(&plan.flags)
         .stdin(Stdio::piped())
@@ -226,7 +236,7 @@ async fn run_node(
     let stdin = child.stdin.take().expect("standard input was piped");
     let stderr = child.stderr.take().expect("standard error was piped");
     let name = plan.name();
-    let lines = tokio::spawn(copy_log(name.clone(), stderr, log));
+    let lines = task::spawn(copy_log(name.clone(), stderr, log));
     let status = tokio::select! {
         status = child.wait() => status,
         _ = stopped(&mut stop) => {
@@ -351,7 +361,7 @@ async fn wait_until_ready(plans: &[NodePlan], access: &Access) -> Result<(), Loc
 
 async fn health_of(address: HostPort, access: Access) -> Result<(), String> {
     let check = move || check_started(&address, &access, HEALTH_TIME_MAX);
-    tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.to_string()))
+    task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
 fn outcome_text(status: io::Result<ExitStatus>) -> String {
@@ -377,6 +387,16 @@ mod tests {
     fn flags(nodes: u16, more: &[&str]) -> LocalFlags {
         let server_flags = more.iter().map(|flag| (*flag).to_string()).collect();
         LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), cluster_enabled: None, proxy: false, server_flags }
+    }
+
+    #[test]
+    fn the_machines_memory_is_divided_unless_a_limit_is_given() {
+        for (more, bytes) in [(&[][..], 1 << 30), (&["--memory-limit=2gb"], 2 << 30)] {
+            let mut plans = plan_nodes(&flags(3, more), Path::new("/d"));
+            let given = load_settings(&plans[0].flags).unwrap().config;
+            divide_memory(&mut plans, &given, Some(3 << 30));
+            assert!(plans.iter().all(|plan| load_settings(&plan.flags).unwrap().config.memory_limit.0 == bytes));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Access, Connection, progress};
 use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
+use crate::collections::CollectTree;
 use crate::config::HostPort;
 use crate::slot::{Slot, Slots};
 use crate::web::troubles;
@@ -46,7 +47,7 @@ struct Journey {
 pub fn move_slots(node: &HostPort, access: &Access, slots: &str, to: u32) -> Result<String, String> {
     let (began, before) = (Instant::now(), look(node, access)?);
     let there = owned_by(&before, to);
-    let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect();
+    let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect_tree();
     let bytes = size_of(node, access, &going);
     request(node, access, &["CLUSTER", "KVORUM", "MOVE", slots, &to.to_string()])?;
     let mut journey = Journey {
@@ -108,7 +109,7 @@ fn is_open(state: MoveProgress) -> bool {
 
 fn numbers(slots: &str) -> Result<BTreeSet<u16>, String> {
     let parsed = Slots::parse(slots).ok_or_else(|| format!("{slots} is not a list of slots such as 0-99,200"))?;
-    Ok(parsed.0.into_iter().map(Slot::get).collect())
+    Ok(parsed.0.into_iter().map(Slot::get).collect_tree())
 }
 
 fn request(node: &HostPort, access: &Access, words: &[&str]) -> Result<String, String> {
@@ -130,7 +131,7 @@ fn size_of(node: &HostPort, access: &Access, slots: &BTreeSet<u16>) -> Option<u6
 
 fn owned_by(status: &ClusterStatus, group: u32) -> BTreeSet<u16> {
     let group = status.groups.iter().find(|known| known.id == group);
-    group.into_iter().flat_map(|group| &group.slot_ranges).flat_map(|(first, last)| *first..=*last).collect()
+    group.into_iter().flat_map(|group| &group.slot_ranges).flat_map(|(first, last)| *first..=*last).collect_tree()
 }
 
 /// By group and leader, each of which counts for itself; those that did not answer are missing.
@@ -139,7 +140,7 @@ fn sent(status: &ClusterStatus) -> Counts {
         let sent = Sent { keys: group.moved_keys?, bytes: group.moved_bytes? };
         Some(((group.id, group.leader.clone()?), sent))
     };
-    status.groups.iter().filter_map(counted).collect()
+    status.groups.iter().filter_map(counted).collect_tree()
 }
 
 impl Journey {

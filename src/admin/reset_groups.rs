@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::admin::operate::{LOOK_INTERVAL, Members};
 use crate::client::{Access, ClientError, Connection, say};
 use crate::cluster::{ClusterStatus, GroupId, GroupStatus, NodeState, NodeStatus};
+use crate::collections::CollectTree;
 use crate::config::HostPort;
 use crate::rebalance::LostGroups;
 use crate::slot::{Slot, SlotSet};
@@ -50,9 +51,9 @@ pub fn reset(mut members: Members, confirmed: &[u32]) -> Result<String, String> 
         return Err(NONE_LOST.to_owned());
     }
     check_stopped(&status, &lost, members.access())?;
-    if !confirmed.is_empty()
-        && confirmed.iter().collect::<BTreeSet<_>>() != lost.iter().map(|group| &group.id).collect()
-    {
+    let names_just_the_lost = confirmed.iter().all(|id| lost.iter().any(|group| group.id == *id))
+        && lost.iter().all(|group| confirmed.contains(&group.id));
+    if !confirmed.is_empty() && !names_just_the_lost {
         let preview = preview_text(&status, &lost);
         return Err(format!("--groups must name just the groups that are lost now.\n{}", preview.trim_end()));
     }
@@ -71,7 +72,7 @@ pub fn reset(mut members: Members, confirmed: &[u32]) -> Result<String, String> 
         std::thread::sleep(LOOK_INTERVAL);
     }
     let asked = members.first();
-    let missing: BTreeSet<&str> = lost.iter().flat_map(|group| homes(&status, group).missing).collect();
+    let missing: BTreeSet<&str> = lost.iter().flat_map(|group| homes(&status, group).missing).collect_tree();
     let removals: Vec<_> =
         missing.iter().map(|node| format!("  kvorum cluster remove-node {node} --force --node {asked}\n")).collect();
     Ok(format!(
@@ -104,7 +105,7 @@ fn find(members: &mut Members) -> Result<(ClusterStatus, Vec<GroupStatus>), Stri
 /// § Fails if a missing node of these groups still runs. It is then only cut off from the asked node's side, and may be
 /// acknowledging writes that a reset would lose.
 fn check_stopped(status: &ClusterStatus, lost: &[GroupStatus], access: &Access) -> Result<(), String> {
-    let missing: BTreeSet<&str> = lost.iter().flat_map(|group| homes(status, group).missing).collect();
+    let missing: BTreeSet<&str> = lost.iter().flat_map(|group| homes(status, group).missing).collect_tree();
     let running: Vec<&str> = std::thread::scope(|scope| {
         let nodes = status.nodes.iter().filter(|node| missing.contains(node.address.as_str()));
         let probes: Vec<_> =

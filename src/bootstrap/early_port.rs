@@ -18,6 +18,7 @@ use crate::bootstrap::calls::Origin;
 use crate::bootstrap::early_answers::{EarlyAnswers, Visitor};
 use crate::config::TCP_BACKLOG;
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use crate::task::Spawn;
 use crate::tls::Stream;
 
 const CONNECTIONS_MAX: usize = 256;
@@ -56,7 +57,7 @@ impl EarlyPort {
             let listener = crate::platform::listen(*address, TCP_BACKLOG)
                 .and_then(TcpListener::from_std)
                 .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
-            tasks.spawn(accept(listener, answers.clone(), running.subscribe()));
+            tasks.start(accept(listener, answers.clone(), running.subscribe()));
         }
         Ok(Self { running, tasks })
     }
@@ -84,7 +85,7 @@ async fn accept(
             _ = stop.changed() => break,
             Some(_) = connections.join_next() => (),
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(serve(socket, answers.clone(), stop.clone()))),
+                Ok((socket, _)) => drop(connections.start(serve(socket, answers.clone(), stop.clone()))),
                 // File descriptors have probably run out. Pause, because the connection is still waiting.
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }

@@ -26,6 +26,7 @@ use crate::cluster::{
     Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyState,
     MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
 };
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
 use crate::random;
 
@@ -212,9 +213,9 @@ async fn refused(error: FormationError) -> Result<Formed, FormationError> {
 /// Describes the addresses that are only listed, or only members. The membership may have changed since the cluster was
 /// founded, so a difference is no reason to refuse.
 fn list_difference(listed: &BTreeSet<Address>, topology: &Topology) -> Option<String> {
-    let members: BTreeSet<Address> = topology.nodes().values().map(NodeInfo::address).collect();
-    let strangers: BTreeSet<Address> = listed.difference(&members).cloned().collect();
-    let missing: BTreeSet<Address> = members.difference(listed).cloned().collect();
+    let members: BTreeSet<Address> = topology.nodes().values().map(NodeInfo::address).collect_tree();
+    let strangers: BTreeSet<Address> = listed.difference(&members).cloned().collect_tree();
+    let missing: BTreeSet<Address> = members.difference(listed).cloned().collect_tree();
     let part = |what: &str, addresses: &BTreeSet<Address>| {
         (!addresses.is_empty()).then(|| format!("{what} {}", shown(addresses)))
     };
@@ -258,7 +259,7 @@ struct Round {
     /// The highest feature level that this node and all answering peers support.
     level: u16,
     /// The keys of the plans that peers hold.
-    keys: BTreeMap<ClusterId, ClusterKey>,
+    keys: SortedMap<ClusterId, ClusterKey>,
     zones: Zones,
 }
 
@@ -276,7 +277,7 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
         return Err(FormationError::NotKvorum(first.clone()));
     }
     let mut round =
-        Round { probes: BTreeMap::new(), level: known_level(), keys: BTreeMap::new(), zones: Zones::default() };
+        Round { probes: BTreeMap::new(), level: known_level(), keys: SortedMap::new(), zones: Zones::default() };
     let mut refused = Vec::new();
     for (address, answer) in peers.into_iter().zip(answers) {
         match answer {

@@ -40,6 +40,7 @@ use crate::bootstrap::formation::{FormationError, Newcomer, Reporter, join};
 use crate::bootstrap::join_failure::JoinFailure;
 use crate::bootstrap::settings::FormationConfig;
 use crate::cluster::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
+use crate::collections::CollectTree;
 use crate::raft::{
     GROUPS_DIRECTORY, Membership, NODE_FILE_NAME, NodeFile, NodeRecord, Recovered, create_directory, named,
     replace_file, sync_directory,
@@ -114,7 +115,7 @@ async fn wait(
         WantedSettings { groups: settings.groups, replicas: Some(settings.replicas), ..config.intent.settings };
     let op = MetaOp::Join { node: NodeId::random(), info: config.info.clone(), settings };
     let others = topology.nodes().values().map(crate::cluster::NodeInfo::address);
-    let mut peers: BTreeSet<Address> = others.chain(config.intent.addresses.iter().cloned()).collect();
+    let mut peers: BTreeSet<Address> = others.chain(config.intent.addresses.iter().cloned()).collect_tree();
     peers.remove(&config.info.address());
     let mut reporter = Reporter::default();
     loop {
@@ -148,7 +149,7 @@ async fn wait(
 /// because it has to commit the node's join anyway.
 pub fn held(recovered: &Recovered) -> BTreeSet<GroupId> {
     let with_entries = recovered.replicas.iter().filter(|(_, last)| last.is_some());
-    with_entries.map(|((group, _), _)| *group).filter(|group| *group != GroupId::META).collect()
+    with_entries.map(|((group, _), _)| *group).filter(|group| *group != GroupId::META).collect_tree()
 }
 
 fn report_text(recovered: &Recovered) -> String {

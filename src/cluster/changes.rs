@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId, Topology, TopologyError};
+use crate::collections::{CollectTree, SortedMap};
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
@@ -257,7 +258,7 @@ impl Topology {
         if let Some(stranger) = homes.iter().find(|node| !self.nodes.contains_key(node)) {
             return Err(MetaError::UnknownNode(*stranger));
         }
-        if homes.is_empty() || homes.iter().collect::<BTreeSet<_>>().len() != homes.len() {
+        if homes.is_empty() || homes.iter().copied().collect_tree::<BTreeSet<NodeId>>().len() != homes.len() {
             return Err(MetaError::Homes);
         }
         Ok(())
@@ -314,14 +315,14 @@ impl Topology {
         // A moving slot counts for both groups: the source still has it, and the target would have to give it away
         // again.
         let to = self.moves().filter(|(_, moved)| moved.is_open()).map(|(_, moved)| moved.to);
-        let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
+        let mut counts: SortedMap<GroupId, usize> = SortedMap::new();
         self.slots.iter().copied().chain(to).for_each(|group| *counts.entry(group).or_default() += 1);
         let plenty = (SMALL_PERCENT * SLOT_COUNT).div_ceil(100 * self.groups.len());
         let mut groups: Vec<GroupId> = self.groups.keys().rev().copied().collect();
         groups.sort_by_cached_key(|group| {
             (counts.get(group).map_or(0, |count| plenty.min(*count)), self.leader_kind(*group))
         });
-        groups.into_iter().take(many).collect()
+        groups.into_iter().take(many).collect_tree()
     }
 
     fn leader_kind(&self, group: GroupId) -> LeaderKind {

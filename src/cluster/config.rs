@@ -14,6 +14,7 @@ use super::{MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
+use crate::collections::CollectTree;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
@@ -86,7 +87,7 @@ impl ClusterConfig {
             ConfigSource::Command { .. } | ConfigSource::Restart { .. } => (&self.values, &change.values),
             ConfigSource::Founding | ConfigSource::Upgrade => (&change.values, &self.values),
         };
-        weaker.iter().chain(stronger).map(|(name, value)| (name.clone(), value.clone())).collect()
+        weaker.iter().chain(stronger).map(|(name, value)| (name.clone(), value.clone())).collect_tree()
     }
 
     pub(super) fn raise_version(&mut self) {

@@ -1,5 +1,5 @@
 //! The cluster's event history: what was decided, when, and why. The newest events are in the topology, and older
-//! events are in an archive in the meta group's state (`raft/group/meta.rs`), so every node can show the history.
+//! events are in an archive in the meta group's state (`group/replica/meta.rs`), so every node can show the history.
 //!
 //! An event is created when a meta entry is applied, from the entry's op and its outcome. It carries the entry's time,
 //! so all nodes hold the same list.
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::clock::Timestamp;
-use crate::cluster::move_jobs::JobStep;
+use crate::cluster::move_jobs::{DISSOLVED, JobStep};
+use crate::collections::CollectTree;
 
 const ON_REQUEST: &str = "an operator asked for it";
 /// The most events kept in the topology, which is copied and written to disk at every change.
@@ -97,7 +98,7 @@ impl Topology {
                 let group = *self.groups.keys().next_back()?;
                 (format!("group {group} is made, to be led by {}", self.leader_to_be(group)?), why.as_str())
             }
-            MetaOp::Dissolve { group, why, .. } => (format!("group {group} is dissolved"), why.as_str()),
+            MetaOp::Dissolve { group, why, .. } => (format!("group {group} is {DISSOLVED}"), why.as_str()),
             MetaOp::RaiseLevel { level } => {
                 (format!("entries are written at feature level {level}"), "every node's version knows it")
             }
@@ -114,6 +115,7 @@ impl Topology {
             MetaOp::ChangeIndexes(_) => (bounded(&self.indexes_changed(before)?), "a client asked for it"),
             MetaOp::ChangeUsers(_) => (self.users_changed(before)?, ON_REQUEST),
             MetaOp::SetGroups { count, .. } => (format!("the number of groups is set to {count}"), ON_REQUEST),
+            MetaOp::KeepOneGroup { why, .. } => ("the number of groups is set to 1".to_owned(), why.as_str()),
             MetaOp::SetMode { node, is_plain } => (self.mode_text(*node, *is_plain), ""),
             MetaOp::SetZone { node, .. } => (self.zone_text(*node), ""),
             MetaOp::LoseReplicas { node, .. } => self.loss_text(*node),
@@ -201,7 +203,7 @@ impl Topology {
 
     fn started(&self, before: &Self, to: GroupId) -> String {
         let fresh: Vec<(MoveId, &Move)> = self.moves().filter(|(id, _)| *id >= before.next_move()).collect();
-        let sources: BTreeSet<GroupId> = fresh.iter().map(|(_, moved)| moved.from).collect();
+        let sources: BTreeSet<GroupId> = fresh.iter().map(|(_, moved)| moved.from).collect_tree();
         JobStep::Begin { count: fresh.len(), from: sources, to }.to_string()
     }
 

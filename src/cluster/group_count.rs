@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
 use crate::slot::SLOT_COUNT;
 
+/// From this feature level on, a cluster with one group allows compaction rules across key slots.
+pub(crate) const RULES_ACROSS_SLOTS_LEVEL: u16 = 5;
 /// How many of the latest changes are remembered to detect duplicates.
 const REQUESTS_KEPT: usize = 32;
 
@@ -140,6 +142,11 @@ impl Topology {
         self.group_policy.count = Some(count.check()?);
         self.group_policy.remember(request);
         Ok(self.ask_for_evening())
+    }
+
+    pub(super) fn keep_one_group(&mut self) -> MetaOutcome {
+        self.group_policy.count = Some(GroupCount::Fixed(1));
+        MetaOutcome::Changed
     }
 
     pub(super) fn set_mode(&mut self, node: NodeId, is_plain: bool) -> Result<MetaOutcome, MetaError> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
+use crate::collections::CollectTree;
 
 /// The limit on the size of all libraries together, as [`StoredLibrary::bytes`] counts it. The libraries are part of
 /// the meta group's snapshot, of the answer to a joining node, and of the node file, which is rewritten with most
@@ -180,7 +181,8 @@ impl Libraries {
         }
         // As in Redis, library names are case-sensitive and function names are not.
         let folded = |function: &StoredFunction| function.name.to_ascii_lowercase();
-        let mut taken: BTreeSet<String> = next.values().flat_map(|library| &library.functions).map(folded).collect();
+        let mut taken: BTreeSet<String> =
+            next.values().flat_map(|library| &library.functions).map(folded).collect_tree();
         for library in edit.added() {
             if next.insert(library.name.clone(), library.clone()).is_some() {
                 return Err(LibraryRefusal::LibraryExists(shown(&library.name)));

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
-    IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SEARCH_LEVEL, SettingsMismatch,
-    UserChange, WantedSettings, ZONE_LEVEL,
+    IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, RULES_ACROSS_SLOTS_LEVEL, ReplicaId,
+    SEARCH_LEVEL, SettingsMismatch, UserChange, WantedSettings, ZONE_LEVEL,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -229,6 +229,11 @@ pub enum MetaOp {
     },
     /// Changes the definitions or aliases of search indexes.
     ChangeIndexes(IndexChange),
+    /// The scheduler sets the number of groups to 1, because the data cannot be divided.
+    KeepOneGroup {
+        epoch: Epoch,
+        why: String,
+    },
 }
 
 /// What an applied entry did.
@@ -371,6 +376,7 @@ impl MetaOp {
             | Self::WriteOff { .. } => 2,
             Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
+            Self::KeepOneGroup { .. } => RULES_ACROSS_SLOTS_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
             Self::Order { .. } => ORDER_LEVEL,

@@ -93,6 +93,7 @@ impl Topology {
             MetaOp::ChangeIndexes(change) => self.change_indexes(change)?,
             MetaOp::ChangeUsers(change) => self.change_users(change)?,
             MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
+            MetaOp::KeepOneGroup { epoch, why: _ } => self.check_epoch(*epoch).map(|()| self.keep_one_group())?,
             MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
             MetaOp::OfferKey(key) => self.offer_key(*key),
             MetaOp::RequireKey { epoch } => self.require_key(*epoch)?,

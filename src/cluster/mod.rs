@@ -52,6 +52,7 @@ pub(crate) use fixture::{
 pub(crate) use following::{FollowStatus, LinkState, LinkStatus};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use group_count::GroupCount;
+pub(crate) use group_count::RULES_ACROSS_SLOTS_LEVEL;
 pub(crate) use hints::Postscript;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
@@ -69,6 +70,7 @@ pub use libraries::{
 pub(crate) use losses::DISK_RESET_LEVEL;
 pub use meta::{MetaError, MetaOp, MetaOutcome};
 pub use meta_apply::apply_meta;
+pub(crate) use move_jobs::DISSOLVED;
 pub use move_jobs::SLOTS_NAMED;
 #[cfg(test)]
 pub use moves::MOVE_TRIES_MAX;
@@ -82,6 +84,7 @@ pub use status::{
     ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
     ProxyStatus, ReplicaStatus,
 };
+pub(crate) use status::{Fullness, NodeCondition, SPLIT_ADVICE};
 pub(crate) use topology::LATEST_LEVEL;
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,

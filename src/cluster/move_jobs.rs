@@ -15,6 +15,8 @@ use super::{Event, GroupId};
 /// The prefix of the reason when an operator names the slots to move; the slots follow it. Such moves always start a
 /// job of their own.
 pub const SLOTS_NAMED: &str = "an operator named slot(s) ";
+/// The last word of the event that ends a group, and of the reasons for moves that empty one.
+pub(crate) const DISSOLVED: &str = "dissolved";
 /// Batches of moves that follow each other within this time belong to the same job.
 const JOB_PAUSE_MS_MAX: i64 = 10_000;
 
@@ -153,13 +155,13 @@ fn ended_at(event: &Event) -> Option<GroupId> {
 
 /// Replicas and leaderships move at the same time as slots, so their events do not end a job. Any other event does.
 fn is_beside_jobs(Event { what, .. }: &Event) -> bool {
-    what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved")
+    what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with(DISSOLVED)
 }
 
 /// The part of a reason that identifies a job: the text before its first number. A reason that names a group to be
 /// dissolved is kept whole, because each such group is a separate job.
 fn purpose(why: &str) -> &str {
-    if why.ends_with("dissolved") {
+    if why.ends_with(DISSOLVED) {
         return why;
     }
     why.split(|letter: char| letter.is_ascii_digit()).next().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The meta group's record of slot moves. `raft/state_machine/slots.rs` and `rebalance/moves.rs` describe how the
+//! The meta group's record of slot moves. `group/state_machine/slots.rs` and `rebalance/moves.rs` describe how the
 //! groups carry out a move.
 //!
 //! ```text

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
+use crate::collections::CollectTree;
 use crate::planted::{self, Bug};
 use crate::slot::SLOT_COUNT;
 
@@ -130,7 +131,7 @@ impl FoundingPlan {
         seed: PlanSeed,
     ) -> Result<Self, PlanError> {
         let topology = lay_out(&intent, members, seed, &Zones::default())?;
-        let members = members.iter().map(|(address, member)| (address.clone(), member.node)).collect();
+        let members = members.iter().map(|(address, member)| (address.clone(), member.node)).collect_tree();
         let plan = Self { number, founder, intent, members, topology };
         plan.validate()?;
         Ok(plan)
@@ -149,7 +150,7 @@ impl FoundingPlan {
             return;
         }
         let founder = |node: &NodeId| Founder { node: *node, info: nodes[node].clone() };
-        let members = self.members.iter().map(|(address, node)| (address.clone(), founder(node))).collect();
+        let members = self.members.iter().map(|(address, node)| (address.clone(), founder(node))).collect_tree();
         let topology = lay_out(&self.intent, &members, PlanSeed { cluster_id, hash_secret }, zones);
         self.topology = Topology { level, ..topology.expect("these members were laid out before") };
     }
@@ -202,7 +203,7 @@ impl FoundingPlan {
     }
 
     fn validate(&self) -> Result<(), PlanError> {
-        let homes: BTreeSet<NodeId> = self.members.values().copied().collect();
+        let homes: BTreeSet<NodeId> = self.members.values().copied().collect_tree();
         if homes.len() != self.members.len() {
             return Err(PlanError::SameNodeTwice);
         }
@@ -234,7 +235,7 @@ fn lay_out(
         epoch: Epoch(1),
         settings,
         hash_secret: seed.hash_secret,
-        nodes: members.values().map(|member| (member.node, member.info.clone())).collect(),
+        nodes: members.values().map(|member| (member.node, member.info.clone())).collect_tree(),
         groups: BTreeMap::new(),
         slots: Vec::with_capacity(SLOT_COUNT),
         meta: BTreeMap::new(),

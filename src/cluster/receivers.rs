@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{GroupId, Hints, NodeId, Topology};
+use crate::collections::CollectTree;
 use crate::slot::Slot;
 
 impl Topology {
@@ -20,7 +21,7 @@ impl Topology {
         node: NodeId,
         hints: &Hints,
     ) -> Option<BTreeMap<GroupId, BTreeSet<Slot>>> {
-        let led: BTreeSet<GroupId> = self.groups_led_by(node, hints).collect();
+        let led: BTreeSet<GroupId> = self.groups_led_by(node, hints).collect_tree();
         let leaving = self.leaving_groups();
         let rank = |group: GroupId| (leaving.contains(&group), !self.prefers(group, node), self.expected_slots(group));
         let smallest = led.iter().copied().min_by_key(|group| rank(*group));

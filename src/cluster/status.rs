@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::GroupCount;
 use crate::config::Storage;
 
+/// How an operator makes one cluster of nodes that are in several.
+pub(crate) const SPLIT_ADVICE: &str = "Choose the cluster to keep. Stop all nodes of the others, move their data \
+    directories away, and start them again. If initial-cluster or join is out of date instead, correct it and restart.";
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
     /// 32 hex digits; empty while the cluster forms.
@@ -47,6 +51,52 @@ pub struct ClusterStatus {
     /// The Redis that the cluster follows.
     #[serde(default)]
     pub(crate) following: Option<super::FollowStatus>,
+    /// From the asked node, and from each server that answers. Releases before 0.5 report none.
+    #[serde(default)]
+    pub(crate) conditions: Vec<NodeCondition>,
+}
+
+/// What only a node itself knows about its health. § The verdict and the alerts' gauges are both made from this, so
+/// that they agree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeCondition {
+    /// Node id.
+    pub node: String,
+    /// `None` if the node keeps no data on disk.
+    pub disk_free_bytes: Option<u64>,
+    pub fullness: Fullness,
+    /// The memory limit that a waiting replica needs.
+    pub needed_limit_bytes: Option<u64>,
+    pub has_suspended_index: bool,
+    /// A listed address where another cluster answers, if that makes this node unready.
+    pub split_from: Option<String>,
+}
+
+/// How close the data that cannot be evicted is to its bound, the lower of `maxmemory` and the node's capacity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Fullness {
+    #[default]
+    Roomy,
+    NearlyFull,
+    Full,
+}
+
+impl Fullness {
+    /// The capacity drifts, so a store that keeps refusing writes is at times a little below its bound.
+    const MARGIN_BYTES_MAX: u64 = 1 << 20;
+
+    /// `kept` counts only the data that cannot be evicted.
+    pub fn of(kept: NodeMemory) -> Self {
+        let room_bytes = kept.max_bytes.saturating_sub(kept.used_bytes);
+        if kept.max_bytes == 0 || room_bytes > kept.max_bytes / 10 {
+            Self::Roomy
+        } else if room_bytes > Self::MARGIN_BYTES_MAX.min(kept.max_bytes / 50) {
+            Self::NearlyFull
+        } else {
+            Self::Full
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,7 +173,7 @@ pub struct NodeStatus {
 pub struct NodeMemory {
     /// INFO's `used_memory`.
     pub used_bytes: u64,
-    /// `maxmemory` on that node; 0 is no limit.
+    /// `maxmemory` on that node, or in a status the node's capacity if that is lower; 0 is no limit.
     pub max_bytes: u64,
 }
 

@@ -18,6 +18,7 @@ use crate::clock::Timestamp;
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
+use crate::collections::CollectTree;
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// The most voters that the meta group has. More would slow its commits without a useful gain in fault tolerance.
@@ -52,7 +53,7 @@ pub struct NodeInfo {
 pub struct GroupInfo {
     /// The replica that initializes the group, with `founding` as its members. The role passes to another founding
     /// replica if this replica's node is absent or replaced. That is safe at any time: if two replicas write a first
-    /// entry with the same members, one entry wins. See `begin` in `raft/group/replica.rs`.
+    /// entry with the same members, one entry wins. See `begin` in `group/replica/start.rs`.
     pub initializer: ReplicaId,
     /// The group's first members. Never changes.
     pub founding: BTreeMap<ReplicaId, NodeId>,
@@ -74,7 +75,7 @@ pub enum MetaRole {
 /// The feature level of release 0.1, the lowest.
 pub const FIRST_LEVEL: u16 = 1;
 /// The feature level of this release. `raft/level.rs` has the rules.
-pub(crate) const LATEST_LEVEL: u16 = 4;
+pub(crate) const LATEST_LEVEL: u16 = 5;
 
 /// The cluster's replicated map of slots, groups, replicas and nodes. A `Topology` always belongs to a founded cluster;
 /// a node that is not in a cluster yet holds `None`.
@@ -277,7 +278,7 @@ impl Topology {
             voters.truncate(fewer);
         }
         let role = |node| if voters.contains(node) { MetaRole::Voter } else { MetaRole::Learner };
-        self.meta.iter().map(|(replica, node)| (*replica, (*node, role(node)))).collect()
+        self.meta.iter().map(|(replica, node)| (*replica, (*node, role(node)))).collect_tree()
     }
 
     /// The recent cluster events, oldest first.
@@ -322,8 +323,8 @@ impl Topology {
                 return Err(TopologyError::SlotWithoutGroup(slot, *group));
             }
         }
-        let addresses: BTreeSet<Address> = self.nodes.values().map(NodeInfo::address).collect();
-        let meta_homes: BTreeSet<NodeId> = self.meta.values().copied().collect();
+        let addresses: BTreeSet<Address> = self.nodes.values().map(NodeInfo::address).collect_tree();
+        let meta_homes: BTreeSet<NodeId> = self.meta.values().copied().collect_tree();
         let counts = (self.nodes.len(), addresses.len(), self.meta.len());
         if counts.0 != counts.1 || counts.0 != counts.2 || !meta_homes.iter().eq(self.nodes.keys()) {
             return Err(TopologyError::NodesDiffer(counts.0, counts.1, counts.2));
@@ -342,7 +343,7 @@ impl Topology {
     }
 
     fn validate_group(&self, group: GroupId, info: &GroupInfo) -> Result<(), TopologyError> {
-        let homes: BTreeSet<NodeId> = info.homes().collect();
+        let homes: BTreeSet<NodeId> = info.homes().collect_tree();
         let named = info.replicas.contains_key(&info.preferred) && info.founding.contains_key(&info.initializer);
         if group == GroupId::META
             || group >= self.next_group
@@ -363,7 +364,7 @@ impl Topology {
         let mut seen = BTreeSet::new();
         let of_groups = self.groups.values().flat_map(|info| {
             let now = info.replicas.keys().chain(info.departing.keys());
-            let ids: BTreeSet<ReplicaId> = info.founding.keys().chain(now).copied().collect();
+            let ids: BTreeSet<ReplicaId> = info.founding.keys().chain(now).copied().collect_tree();
             ids
         });
         for replica in self.meta.keys().copied().chain(of_groups) {
@@ -380,7 +381,7 @@ impl Topology {
         let group = self.next_group;
         self.next_group = GroupId(group.0 + 1);
         let preferred = self.next_replica_id;
-        let founding: BTreeMap<ReplicaId, NodeId> = homes.map(|node| (self.draw_replica_id(), node)).collect();
+        let founding: BTreeMap<ReplicaId, NodeId> = homes.map(|node| (self.draw_replica_id(), node)).collect_tree();
         let (replicas, departing) = (founding.clone(), BTreeMap::new());
         self.groups.insert(group, GroupInfo { initializer: preferred, founding, replicas, departing, preferred });
         group

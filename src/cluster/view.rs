@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use super::{Epoch, GroupId, Hints, NodeId, NodeInfo, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::slot::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, Slot};
 
 /// Neighbouring key slots, both ends included, that one node serves.
@@ -43,7 +44,7 @@ pub struct ClusterView<'a> {
     absent: &'a Absent,
     ranges: Vec<SlotRange>,
     /// The greatest term in which a node leads a group; 0 for a node that leads none.
-    config_epochs: BTreeMap<NodeId, u64>,
+    config_epochs: SortedMap<NodeId, u64>,
     /// The number of key slots whose group has only just lost its leader. `key_slots_down` counts those that have long
     /// had no leader.
     key_slots_waiting: usize,
@@ -80,7 +81,7 @@ pub struct PeerTraffic {
 
 impl<'a> ClusterView<'a> {
     pub fn new(topology: &'a Topology, hints: &Hints, absent: &'a Absent) -> Self {
-        let owners: BTreeMap<GroupId, NodeId> =
+        let owners: SortedMap<GroupId, NodeId> =
             topology.groups().keys().map(|group| (*group, owner(topology, hints, &absent.lost, *group))).collect();
         let mut ranges: Vec<SlotRange> = Vec::new();
         let (mut slots_waiting, mut slots_down) = (0, 0);
@@ -101,7 +102,7 @@ impl<'a> ClusterView<'a> {
             }
         }
         let (key_slots_waiting, key_slots_down) = (slots_waiting * KEY_SLOTS_PER_SLOT, slots_down * KEY_SLOTS_PER_SLOT);
-        let mut config_epochs: BTreeMap<NodeId, u64> = topology.nodes().keys().map(|node| (*node, 0)).collect();
+        let mut config_epochs: SortedMap<NodeId, u64> = topology.nodes().keys().map(|node| (*node, 0)).collect();
         for (group, node) in &owners {
             let term = hints.leader(*group).filter(|leader| leader.node == *node).map_or(0, |leader| leader.term);
             let epoch = config_epochs.entry(*node).or_default();
@@ -132,7 +133,7 @@ impl<'a> ClusterView<'a> {
 
     /// One shard for each node, in the order of node ids, including nodes that lead nothing.
     pub fn shards(&self) -> Vec<ClusterShard<'a>> {
-        let mut shards: BTreeMap<NodeId, ClusterShard<'a>> = (self.topology.nodes().iter())
+        let mut shards: SortedMap<NodeId, ClusterShard<'a>> = (self.topology.nodes().iter())
             .map(|(node, info)| {
                 (
                     *node,
@@ -180,7 +181,7 @@ impl<'a> ClusterView<'a> {
     /// not refused, and clients give up when they see `fail`. Key slots whose group has just lost its leader count as
     /// `pfail`. If a group has long had no leader, its key slots count as `fail` and the state is `fail` too.
     pub fn info_text(&self, myself: NodeId, traffic: PeerTraffic) -> String {
-        let leaders: BTreeSet<NodeId> = self.ranges.iter().map(|range| range.node).collect();
+        let leaders: BTreeSet<NodeId> = self.ranges.iter().map(|range| range.node).collect_tree();
         let Epoch(topology_epoch) = self.topology.epoch();
         let current_epoch = self.config_epochs.values().copied().fold(topology_epoch, u64::max);
         let fields = [

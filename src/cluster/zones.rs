@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
+use crate::collections::SortedMap;
 use crate::config::trim_zone;
 
 /// The feature level that introduced zones.
@@ -62,7 +63,7 @@ impl Zones {
 
     /// The first node of each zone, then the second of each, and so on. The first of `nodes` stays in front.
     pub fn interleave(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
-        let mut seen = BTreeMap::new();
+        let mut seen = SortedMap::new();
         let mut keyed = Vec::new();
         for (position, node) in nodes.enumerate() {
             let (round, first_position) = seen.entry(self.of(node)).or_insert((0, position));

@@ -8,7 +8,7 @@ use crate::command::families::Extent;
 use crate::command::outline::Outline;
 use crate::command::parse::Argv;
 use crate::command::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Peak, PeakFn, Precision, SLACK_BYTES, Size, Sizing};
-use crate::command::table;
+use crate::command::{index_peak, table};
 use crate::keyspace::Keyspace;
 use crate::protocol::{ArgRange, Args};
 
@@ -28,6 +28,7 @@ pub(crate) struct Forecast {
     /// The effects of the entries that may not be applied yet.
     earlier: SmallVec<[Arc<Effects>; 4]>,
     effects: Effects,
+    counts_indexes: bool,
 }
 
 /// Whether the op can add far more than its own size.
@@ -40,13 +41,18 @@ pub(crate) fn is_amplifying(op: Outline<'_>) -> bool {
 
 /// Whether [`Precision::Exact`] can give the op a lower bound than [`Precision::Quick`].
 pub(crate) fn can_be_measured(op: Outline<'_>) -> bool {
-    matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element))
+    matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element)) || index_peak::is_long(op)
 }
 
 impl Forecast {
     /// § `earlier` must be collected before the keyspace is read, so that no entry is missing from both.
     pub fn new(level: u16, earlier: impl IntoIterator<Item = Arc<Effects>>) -> Self {
-        Self { level, earlier: earlier.into_iter().collect(), effects: Effects::default() }
+        Self { level, earlier: earlier.into_iter().collect(), effects: Effects::default(), counts_indexes: true }
+    }
+
+    /// For a committed entry. § Apply never waits for index entries, since their index can be suspended instead.
+    pub fn without_indexes(level: u16) -> Self {
+        Self { counts_indexes: false, ..Self::new(level, []) }
     }
 
     /// Bounds the entry's next op. `keyspace` may lack the ops ahead of it. An op that no client's command makes, such
@@ -68,6 +74,16 @@ impl Forecast {
 
     #[inline]
     fn bound(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
+        let mut peak = self.of_row(op, keyspace, current);
+        if keyspace.has_schemas() && self.counts_indexes {
+            // `used_memory` is left out, because eviction scales a write by the indexes' real ratio.
+            peak.kept_bytes += index_peak::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
+        }
+        peak
+    }
+
+    #[inline]
+    fn of_row(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
         let Some(growth) = table::growth(op.header.code) else { return Peak::default() };
         let peak = match growth {
             Growth::Request { stored, copied } => of_request(op, stored, copied),
@@ -99,7 +115,10 @@ impl Forecast {
             notes: Effects::default(),
             key_bytes: 0,
         };
-        let peak = function(Argv::of_words(Args::new(body, &ranges)), &mut sizing).unwrap_or_default();
+        let mut peak = function(Argv::of_words(Args::new(body, &ranges)), &mut sizing).unwrap_or_default();
+        if keyspace.has_schemas() && self.counts_indexes {
+            peak.kept_bytes += index_peak::whole_value_bytes(op, &sizing, peak);
+        }
         let Sizing { notes, key_bytes, .. } = sizing;
         self.effects.add_notes(notes);
         peak.and(Peak::keeping(key_bytes))

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::collections::CollectTree;
 use crate::command::errors::WireError;
 use crate::command::families::IndexedPath;
 use crate::keyspace::types::hash::Hash;
 use crate::keyspace::types::json::Document;
 use crate::keyspace::{Collection, ValueType};
-use crate::search::{Definition, FieldValue, KeyType};
+use crate::search::{Allowance, Definition, FieldValue, KeyType, Shortage};
+
+/// A longer value of a hash is shared instead of copied.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 
 /// Reads the values of one index's keys. Each method is one of `search::Content`, for a collection of
 /// [`Self::value_type`].
@@ -19,6 +23,9 @@ pub(crate) enum ContentReader {
     /// The schema's paths, parsed once.
     Json(BTreeMap<Vec<u8>, IndexedPath>),
 }
+
+/// A field that the hash has.
+struct SharedField(Hash, Vec<u8>);
 
 /// Checks that the identifier of a field is a JSON path.
 pub(crate) fn check_index_path(identifier: &[u8]) -> Result<(), WireError> {
@@ -30,7 +37,7 @@ impl ContentReader {
         let parsed = |identifier: &[u8]| Some((identifier.to_vec(), IndexedPath::parse(identifier).ok()?));
         match definition.key_type {
             KeyType::Hash => Self::Hash,
-            KeyType::Json => Self::Json(definition.identifiers().filter_map(parsed).collect()),
+            KeyType::Json => Self::Json(definition.identifiers().filter_map(parsed).collect_tree()),
         }
     }
 
@@ -41,20 +48,53 @@ impl ContentReader {
         }
     }
 
-    pub fn value(&self, collection: Collection, identifier: &[u8]) -> Option<FieldValue> {
+    pub fn value(
+        &self,
+        collection: Collection,
+        identifier: &[u8],
+        memory: &dyn Allowance,
+    ) -> Result<Option<FieldValue>, Shortage> {
         match self {
-            Self::Hash => self.shown(collection, identifier).map(FieldValue::Bytes),
+            Self::Hash => {
+                let value = self.shown(collection, identifier, memory)?;
+                memory.spend(value.as_ref().map_or(0, |value| value.len().min(COPIED_BYTES_MAX)))?;
+                Ok(value.map(FieldValue::Bytes))
+            }
             Self::Json(paths) => {
-                let values = with_path(paths, identifier, |path| path.values(Document::from(collection).root()))?;
-                (!values.is_empty()).then_some(FieldValue::Json(values))
+                let values =
+                    with_path(paths, identifier, |path| path.values(Document::from(collection).root(), memory));
+                Ok(values.transpose()?.filter(|values| !values.is_empty()).map(FieldValue::Json))
             }
         }
     }
 
-    pub fn shown(&self, collection: Collection, identifier: &[u8]) -> Option<Bytes> {
+    pub fn shown(
+        &self,
+        collection: Collection,
+        identifier: &[u8],
+        memory: &dyn Allowance,
+    ) -> Result<Option<Bytes>, Shortage> {
         match self {
-            Self::Hash => Hash::from(collection).get(identifier).map(|field| Bytes::copy_from_slice(field.value)),
-            Self::Json(paths) => with_path(paths, identifier, |path| path.shown(Document::from(collection).root()))?,
+            Self::Hash => {
+                let hash = Hash::from(collection);
+                let Some(value) = hash.get(identifier).map(|field| field.value) else { return Ok(None) };
+                if value.len() <= COPIED_BYTES_MAX {
+                    return Ok(Some(Bytes::copy_from_slice(value)));
+                }
+                Ok(Some(Bytes::from_owner(SharedField(hash, identifier.to_vec()))))
+            }
+            Self::Json(paths) => {
+                with_path(paths, identifier, |path| path.shown(Document::from(collection).root(), memory))
+                    .unwrap_or(Ok(None))
+            }
+        }
+    }
+
+    /// What the list of [`Self::all`] takes beside its names and values, while it grows.
+    pub fn listing_bytes(&self, collection: Collection) -> usize {
+        match self {
+            Self::Hash => 3 * size_of::<(Bytes, Bytes)>() * Hash::from(collection).len(),
+            Self::Json(_) => 0,
         }
     }
 
@@ -64,6 +104,12 @@ impl ContentReader {
             Self::Hash => Hash::from(collection).iter().map(|field| (copy(field.name), copy(field.value))).collect(),
             Self::Json(_) => vec![(Bytes::from_static(b"$"), Document::from(collection).root().to_text().into())],
         }
+    }
+}
+
+impl AsRef<[u8]> for SharedField {
+    fn as_ref(&self) -> &[u8] {
+        self.0.get(&self.1).expect("a clone of a hash never changes").value
     }
 }
 

@@ -1,19 +1,26 @@
-//! Estimates the replies of writes that answer with elements and leave them in place, as SORT and XAUTOCLAIM do.
+//! Estimates the replies of writes that answer with elements, as pops, SORT and XAUTOCLAIM do.
 //!
 //! A pipeline of them can ask for far more than is stored, and their replies are built at apply, where they cannot wait
-//! for the client. The connection therefore ends its batch by this estimate.
+//! for the client. The connection therefore ends its batch by this estimate, and takes a grant for it before the
+//! writes are proposed. GETDEL and its kind need none, since a reply shares a long string.
 
 use crate::clock::Timestamp;
 use crate::command::families::found_bytes;
 use crate::command::parse::parse_integer;
 use crate::command::spec::{Row, Run, keys_of};
+use crate::keyspace::types::list::{End, List};
 use crate::keyspace::types::stream::Stream;
-use crate::keyspace::{Entry, Keyspace, Lookup, Time, ValueType};
+use crate::keyspace::{Entry, Keyspace, Lookup, Time, Tree, ValueType};
 use crate::protocol::Args;
 use crate::slot::KeySlot;
 
 /// Even a full batch of copies of a smaller value is harmless.
 const VALUE_BYTES_MIN: usize = 8 << 10;
+/// A pop that cannot take more than this is not worth a look at its key.
+const POPPED_BYTES_MIN: usize = 64 << 10;
+/// What a reply adds to each element of a pop: its length, and for a sorted set its score.
+const FRAMING_BYTES: usize = 10;
+const SCORE_BYTES: usize = 32;
 
 /// 0 for any other command.
 #[inline]
@@ -21,12 +28,30 @@ pub(crate) fn listed_bytes(row: &Row, args: &Args<'_>, keyspace: &Keyspace, data
     if matches!(row.run, Run::Logged { .. }) { estimate(row, args, keyspace, database) } else { 0 }
 }
 
+/// False if the estimate may be far too high to wait for. A consumer usually gets only the end of its stream, and the
+/// other commands may store what they find.
+pub(crate) fn is_listed_closely(row: &Row) -> bool {
+    !matches!(row.name, "xreadgroup" | "xautoclaim" | "sort" | "georadius" | "georadiusbymember")
+}
+
 fn estimate(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
     let option = |name: &[u8], distance: usize| {
         let index = (2..args.len()).rfind(|index| args[*index].eq_ignore_ascii_case(name))?;
         usize::try_from(parse_integer(args.get(index + distance)?)?).ok().filter(|count| *count > 0)
     };
+    let popped_count = match row.name {
+        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => {
+            Some(args.get(2).and_then(parse_integer).and_then(|count| usize::try_from(count).ok()).unwrap_or(1))
+        }
+        "lmpop" | "blmpop" | "zmpop" | "bzmpop" => Some(option(b"count", 1).unwrap_or(1)),
+        "blpop" | "brpop" | "bzpopmin" | "bzpopmax" | "blmove" | "brpoplpush" => Some(1),
+        "hgetdel" => Some(args.len() - 4),
+        _ => None,
+    };
+    let popped_count =
+        popped_count.filter(|count| count.saturating_mul(Tree::any_element_bytes_max()) >= POPPED_BYTES_MIN);
     let count = match row.name {
+        _ if let Some(count) = popped_count => count,
         "lmove" | "rpoplpush" => 1,
         "hgetex" | "xclaim" => args.len() - 4,
         "xautoclaim" => option(b"count", 1).unwrap_or(100),
@@ -37,12 +62,32 @@ fn estimate(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> us
     let of_key = |key| {
         keyspace.read_isolated(KeySlot::of_key(key), database, |bucket| {
             match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
+                Lookup::Hit(entry) if popped_count.is_some() => popped_bytes(entry, count, row, args),
                 Lookup::Hit(entry) => bytes_of(entry, count, row, args),
                 Lookup::Miss | Lookup::Due => None,
             }
         })?
     };
-    keys_of(row, args).filter_map(of_key).sum()
+    let mut sizes = keys_of(row, args).filter_map(of_key);
+    if popped_count.is_some() { sizes.next().unwrap_or(0) } else { sizes.sum() }
+}
+
+/// For a list this is the size of the very elements, and otherwise that of average ones.
+fn popped_bytes(entry: Entry<'_>, count: usize, row: &Row, args: &Args<'_>) -> Option<usize> {
+    let collection = entry.collection()?;
+    if entry.value_type() == ValueType::List {
+        let is_right = match row.name {
+            "blmove" => args[3].eq_ignore_ascii_case(b"right"),
+            "lmpop" | "blmpop" => args.iter().any(|word| word.eq_ignore_ascii_case(b"right")),
+            name => name.contains("rpop"),
+        };
+        let list = List::from(collection);
+        let ranks = list.ranks_at(if is_right { End::Right } else { End::Left }, count);
+        return Some(ranks.len() * FRAMING_BYTES + list.copy_bytes(ranks).min(entry.memory_bytes()));
+    }
+    let len = collection.part(0).len().max(1);
+    let score_bytes = if entry.value_type() == ValueType::SortedSet { SCORE_BYTES } else { 0 };
+    Some((entry.memory_bytes() / len + FRAMING_BYTES + score_bytes) * count.min(len))
 }
 
 /// The size of `count` average elements, or of what a search finds.

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
+use crate::cluster::{LATEST_LEVEL, RULES_ACROSS_SLOTS_LEVEL};
 #[cfg(test)]
 use crate::command::allocation_tests::Watch;
 use crate::command::families::{self, Extent};
@@ -240,7 +240,15 @@ fn try_apply(
     if keyspace.has_expiring_fields() && op.code != OpCode::EXPIRE_STEP {
         Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, due_at, position));
     }
-    match table::applier(op.code) {
+    let (mut applier, mut joint) = (table::applier(op.code), None);
+    if Outline::of(op).follows_links() && level >= RULES_ACROSS_SLOTS_LEVEL {
+        joint = join_linked(op, position, keyspace);
+        // The op of a RENAME within one bucket holds its arguments, as the joint op does.
+        if let Some((code, _)) = joint.as_ref().and_then(|_| table::row_of(op.code)?.joint) {
+            applier = table::applier(code);
+        }
+    }
+    match applier {
         Some(Applier::Planned(function)) => {
             // § A large value is copied before the lock is taken, and dropped after it if the op is skipped.
             let mut patch =
@@ -253,7 +261,7 @@ fn try_apply(
             read.map(|()| applied)
         }
         Some(Applier::Logged { run, duration: _ }) => {
-            let joint = op.is_joint.then(|| split_joint(op));
+            let joint = joint.or_else(|| op.is_joint.then(|| split_joint(op)));
             let (key_slots, body) =
                 joint.as_ref().map_or((from_ref(&op.key_slot), &op.body), |(all, body)| (all, body));
             let ranges = argument_ranges(body)?;
@@ -273,6 +281,20 @@ fn try_apply(
             unreachable!("decode lets only known codes through, and the group keeps its own")
         }
     }
+}
+
+/// Like [`split_joint`], if compaction rules lead the op to other key slots. It is then applied as a joint op.
+#[inline(never)]
+fn join_linked(op: &Op, position: Position, keyspace: &Keyspace) -> Option<(Vec<KeySlot>, Bytes)> {
+    let (outline, mut key_slots) = (Outline::of(op), Vec::new());
+    outline.add_linked(keyspace, position, &mut key_slots);
+    if key_slots.is_empty() {
+        return None;
+    }
+    key_slots.extend(outline.named_key_slots().chain([op.key_slot]));
+    key_slots.sort_unstable();
+    key_slots.dedup();
+    Some((key_slots, op.body.slice(op.body.len() - outline.argument_bytes()..)))
 }
 
 /// A joint op's key slots and its arguments.

@@ -3,6 +3,7 @@
 use crate::command::families::Extent;
 use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader};
 use crate::command::table;
+use crate::keyspace::{Keyspace, Position};
 use crate::rdb::file::shown_key;
 use crate::slot::KeySlot;
 
@@ -52,10 +53,22 @@ impl<'a> Outline<'a> {
             || matches!(code, OpCode::FLUSH | OpCode::FLUSH_ALL | OpCode::FLUSH_SLOTS)
     }
 
-    /// Whether the op may give a key another access mark than a write does.
-    pub(crate) fn sets_access_marks(self) -> bool {
-        let code = self.header.code;
-        table::moves_values(code) || table::row_of(code).is_some_and(|row| matches!(row.name, "restore" | "copy"))
+    #[inline]
+    pub(crate) fn follows_links(self) -> bool {
+        table::row_of(self.header.code).is_some_and(|row| row.follows_links)
+    }
+
+    /// Adds the key slots that the op reaches through compaction rules if it is applied at `position`. `key_slots` stay
+    /// ascending and distinct.
+    pub(crate) fn add_linked(self, keyspace: &Keyspace, position: Position, key_slots: &mut Vec<KeySlot>) {
+        let Some(row) = table::row_of(self.header.code).filter(|row| row.follows_links) else { return };
+        let words = self.words().take(usize::try_from(row.keys.last).unwrap_or(usize::MAX));
+        let keys = words.step_by(row.keys.step as usize).filter(|key| key.len() <= LOOKED_UP_BYTES_MAX);
+        for linked in keys.flat_map(|key| keyspace.linked_key_slots(key, self.header.database, position)) {
+            if let Err(index) = key_slots.binary_search(&linked) {
+                key_slots.insert(index, linked);
+            }
+        }
     }
 
     pub(crate) fn is_flush_or_swap(self) -> bool {

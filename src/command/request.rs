@@ -49,7 +49,7 @@ impl Target {
         reply: &mut Reply,
     ) -> Option<ReadOutcome> {
         match self.row.run {
-            Run::Read(read) if !self.is_joint => {
+            Run::Read(read) if !self.is_joint && !self.reads_links(args) => {
                 keyspace.read_isolated(self.key_slot, database, |bucket| read(args, bucket, time, reply))
             }
             _ => self.read_or_wait(args, keyspace, database, time, reply).map(|(outcome, _)| outcome),
@@ -73,8 +73,17 @@ impl Target {
         if self.is_joint {
             let key_slots = key_slots_of(self.row, args).expect("routing has checked the keys");
             keyspace.read_together(&key_slots, database, |buckets| answer(Db::of_several(buckets, time)))
+        } else if self.reads_links(args) {
+            keyspace.read_linked(&args[1], database, |buckets| answer(Db::of_several(buckets, time)))
         } else {
             keyspace.read_isolated(self.key_slot, database, |bucket| answer(Db::new(bucket, time)))
         }
+    }
+
+    /// Whether the read looks at the other series of its key's compaction rules.
+    #[inline]
+    fn reads_links(&self, args: &Args<'_>) -> bool {
+        self.row.follows_links
+            && (self.row.name == "ts.info" || args.iter().any(|word| word.eq_ignore_ascii_case(b"latest")))
     }
 }

@@ -1,9 +1,9 @@
 //! The command table: built once from the families' declarations, and searched by name or by op code. Hot path.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use crate::cluster::LATEST_LEVEL;
+use crate::collections::SortedMap;
 use crate::command::errors::WireError;
 use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
 use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run, RunApplier};
@@ -87,7 +87,7 @@ pub(super) fn applier(code: OpCode) -> Option<Applier> {
 }
 
 /// The command whose ops have this code; `None` for the ops in `OPS_WITHOUT_A_ROW`.
-pub(super) fn row_of(code: OpCode) -> Option<&'static Row> {
+pub(crate) fn row_of(code: OpCode) -> Option<&'static Row> {
     *TABLE.row_by_code.get(usize::from(code.0))?
 }
 
@@ -158,13 +158,13 @@ impl Table {
 /// Joins each declaration with its line of docs, and each container with its subcommands.
 fn declared_rows() -> Vec<Row> {
     let lines = FAMILIES.iter().flat_map(|family| DocsLine::parse_all(family.docs));
-    let mut docs: BTreeMap<&str, DocsLine> = lines.map(|line| (line.name, line)).collect();
+    let mut docs: SortedMap<&str, DocsLine> = lines.map(|line| (line.name, line)).collect();
     let mut into_row = |declaration: Declaration, subcommands| {
         let name = declaration.name;
         let line = docs.remove(name).unwrap_or_else(|| panic!("{name} is declared twice or has no line in docs.txt"));
         declaration.into_row(&line, subcommands)
     };
-    let (mut commands, mut subcommands) = (Vec::new(), BTreeMap::<&str, Vec<Row>>::new());
+    let (mut commands, mut subcommands) = (Vec::new(), SortedMap::<&str, Vec<Row>>::new());
     for declaration in FAMILIES.iter().flat_map(|family| family.blocks).flat_map(|block| block()) {
         match declaration.name.split_once('|') {
             Some((container, _)) => subcommands.entry(container).or_default().push(into_row(declaration, Vec::new())),

@@ -129,6 +129,9 @@ impl Config {
             ("client-output-limit", self.client_output_limit, MB, 1024 * GB),
             ("script-memory-limit", self.script_memory_limit, MB, 64 * GB),
         ];
+        if (1..64 * MB).contains(&self.memory_limit.0) {
+            return Err(format!("memory-limit: {} is below 64mb; 0 leaves the limit to the system", self.memory_limit));
+        }
         for (name, size, min, max) in bounds {
             if size.0 < min || size.0 > max {
                 return Err(format!("{name}: {size} is not between {} and {}", ByteSize(min), ByteSize(max)));

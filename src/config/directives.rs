@@ -109,6 +109,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("client-output-buffer-limit", Rule::OutputLimits),
     ("replicaof slaveof", Rule::Replicaof),
     ("masterauth masteruser primaryauth primaryuser tls-replication aof-load-truncated", Rule::Parameter),
+    ("busy-reply-threshold lua-time-limit", Rule::Parameter),
     // Refused.
     ("sentinel", refused("Kvorum needs no Sentinel process; run three nodes with cluster-enabled no and sentinel-port")),
     ("loadmodule", Rule::LoadModule),
@@ -205,7 +206,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          set-proc-title proc-title-template ignore-warnings crash-log-enabled crash-memcheck-enabled latency-tracking
          slowlog-entry-max-argc slowlog-entry-max-string-len commandlog-large-reply-max-len
          commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than
-         busy-reply-threshold lua-time-limit lua-replicate-commands lua-enable-deprecated-api
+         lua-replicate-commands lua-enable-deprecated-api
          lua-enable-insecure-api locale-collate extended-redis-compatibility enable-debug-command enable-debug-assert
          enable-module-command enable-protected-configs debug-context req-res-logfile use-exit-on-panic watchdog-period",
         Rule::NoEffect,

@@ -99,6 +99,7 @@ const MB: u64 = 1 << 20;
 /// Connections the kernel may complete before they are accepted; its own `somaxconn` may allow fewer.
 pub const TCP_BACKLOG: i32 = 4096;
 
+pub(super) const SCRIPT_TIME_MS_MAX: u64 = 3_600_000;
 pub(super) const MAXMEMORY: &str = "maxmemory";
 pub(super) const OUTPUT_LIMIT: &str = "client-output-limit";
 pub(super) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
@@ -209,9 +210,10 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         }),
         Change::Allowed,
     ),
-    live("script-time-limit-ms", Kind::Integer { min: 1, max: 3_600_000 }, |config| {
+    live("script-time-limit-ms", Kind::Integer { min: 1, max: SCRIPT_TIME_MS_MAX as i64 }, |config| {
         config.script_time_limit_ms.to_string()
     }),
+    row("busy-reply-threshold", COUNT, Initial::Text("5000"), Change::Allowed).or("lua-time-limit").cluster_wide(),
     live("script-memory-limit", Kind::Memory { min: MB, max: MB << 16 }, |config| {
         config.script_memory_limit.0.to_string()
     }),
@@ -273,6 +275,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("node-down-after", |config| config.node_down_after.to_string()),
     started_with("log-segment-bytes", |config| config.log_segment_bytes.0.to_string()),
     started_with("log-bytes-max", |config| config.log_bytes_max.0.to_string()),
+    started_with("memory-limit", |config| config.memory_limit.0.to_string()),
     started_with("disk-free-min", |config| config.disk_free_min.0.to_string()),
     started_with("history", |config| config.history.to_string()),
     started_with("move-rate-max", |config| config.move_rate_max.0.to_string()),
@@ -410,7 +413,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     remembered("shutdown-on-sigint", SHUTDOWNS, "default"),
     remembered("sanitize-dump-payload", Kind::OneOf(&["no", "yes", "clients"]), "no"),
     remembered("close-on-replica-write", Kind::YesNo, "yes"),
-    remembered("busy-reply-threshold", COUNT, "5000").or("lua-time-limit"),
     // Remembered: replication and clustering as Redis does them.
     remembered("masterauth", Kind::Text, "").or("primaryauth"),
     remembered("masteruser", Kind::Text, "").or("primaryuser"),

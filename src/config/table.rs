@@ -16,7 +16,7 @@ use super::load::{check_redis_text, text_flags};
 use super::options::Config;
 use super::parameters::{
     Change, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
-    redis_hard_limit,
+    SCRIPT_TIME_MS_MAX, redis_hard_limit,
 };
 use super::syntax::Syntax;
 use super::units::{
@@ -96,6 +96,7 @@ pub struct ConfigTable {
     clients_max: u32,
     /// The memory that a percentage in `maxmemory` refers to; 0 if unknown.
     memory_bytes: u64,
+    memory_limit_bytes: u64,
     /// Of the config file.
     syntax: Syntax,
     /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
@@ -125,6 +126,7 @@ impl ConfigTable {
             keyspace_events,
             clients_max: u32::MAX,
             memory_bytes: 0,
+            memory_limit_bytes: config.memory_limit.0,
             syntax: config.syntax,
         }
     }
@@ -143,6 +145,11 @@ impl ConfigTable {
     pub fn with_memory_bytes(self, memory_bytes: u64) -> Self {
         self.tunables.store(Arc::new(Tunables::from_values(&self.values.lock(), memory_bytes)));
         Self { memory_bytes, ..self }
+    }
+
+    /// `memory-limit`; 0 if it is left to the system.
+    pub(crate) fn memory_limit_bytes(&self) -> u64 {
+        self.memory_limit_bytes
     }
 
     /// False if the size of the machine's memory is unknown, as in a simulation.
@@ -206,6 +213,11 @@ impl ConfigTable {
     pub(crate) fn cluster_values(&self) -> ClusterValues {
         let values = self.values.lock();
         cluster_wide().map(|row| (row.name.to_owned(), values[row.name].clone())).collect()
+    }
+
+    /// Whether one of Redis's directives that has no flag of its own sets this parameter, under either of its names.
+    pub(crate) fn is_directive_of(config: &Config, name: &str) -> bool {
+        config.parameters.iter().any(|(given, _)| find(given).is_ok_and(|row| row.name == name))
     }
 
     /// Sets every cluster-wide parameter to its value in `shared`, or else to its default. A newer release may have
@@ -459,6 +471,9 @@ impl Tunables {
         let maxmemory: MemoryLimit = values[MAXMEMORY].parse().expect("the row takes only memory limits");
         let of_clients: MemoryLimit = values["maxmemory-clients"].parse().expect("the row takes only memory limits");
         let password = &values["requirepass"];
+        // Redis stops no script at this threshold, so it counts only where it was raised above Redis's default.
+        let busy_ms: u64 = number(values, "busy-reply-threshold");
+        let raised_ms = if busy_ms > 5000 { busy_ms.min(SCRIPT_TIME_MS_MAX) } else { 0 };
         Self {
             maxclients: number(values, "maxclients"),
             timeout_s: number(values, "timeout"),
@@ -470,7 +485,7 @@ impl Tunables {
             client_output_limit: number(values, "client-output-limit"),
             maxmemory_clients_bytes: ByteSize(of_clients.bytes_of(maxmemory.bytes_of(memory_bytes))).as_usize(),
             pubsub_output_limit: pubsub_limit(&values[OUTPUT_LIMITS]),
-            script_time_limit_ms: number(values, "script-time-limit-ms"),
+            script_time_limit_ms: raised_ms.max(number(values, "script-time-limit-ms")),
             script_memory_limit: number(values, "script-memory-limit"),
             slowlog_log_slower_than_us: number(values, "slowlog-log-slower-than"),
             slowlog_max_len: number(values, "slowlog-max-len"),

@@ -260,8 +260,11 @@ fn the_clusters_values_replace_the_nodes_own_and_unusable_ones_are_skipped() {
 }
 
 #[test]
-fn a_cluster_wide_parameter_has_a_flag_of_its_name() {
-    cluster_wide().for_each(|row| assert_eq!(row.file_key, Some(row.name)));
+fn a_cluster_wide_parameter_has_a_flag_or_a_directive_of_its_name() {
+    use crate::config::directives::{Rule, rule_of};
+    for row in cluster_wide() {
+        assert!(row.file_key == Some(row.name) || rule_of(row.name) == Some(Rule::Parameter), "{}", row.name);
+    }
 }
 
 #[test]

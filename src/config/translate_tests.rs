@@ -273,3 +273,16 @@ fn every_parameter_is_the_same_after_a_rewrite_and_a_restart() {
     assert_eq!(ConfigTable::new(&from_file(&after).config).get("*"), table.get("*"), "{after}");
     assert!(["commandlog", "client-output-limit", "nopass"].iter().all(|old| !after.contains(old)), "{after}");
 }
+
+#[test]
+fn only_a_raised_lua_time_limit_changes_the_time_limit_of_scripts() {
+    for (file, limit_ms) in [
+        ("lua-time-limit 60000", 60_000),
+        ("busy-reply-threshold 99999999999", 3_600_000),
+        ("lua-time-limit 10", 5000),
+        ("lua-time-limit 5000\nscript-time-limit-ms 100", 100),
+        ("lua-time-limit 6000\nscript-time-limit-ms 7000", 7000),
+    ] {
+        assert_eq!(ConfigTable::new(&from_file(file).config).tunables().script_time_limit_ms, limit_ms, "{file}");
+    }
+}

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
@@ -36,7 +36,7 @@ pub fn start_in_background(config: &Config, flags: &[String]) -> io::Result<Opti
     if !config.daemonize || config.exit_with_parent || is_supervised(config) {
         return Ok(None);
     }
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = crate::platform::own_program()?;
     command.arg(if config.is_proxy { "proxy" } else { "server" });
     command.args(flags).env(IN_BACKGROUND, "1").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut node = command.spawn()?;

@@ -16,6 +16,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::ConfigValues;
+use crate::collections::CollectTree;
 use crate::raft::{named, newer_format, replace_file, version_in_magic};
 
 const FILE_NAME: &str = "last-settings";
@@ -60,7 +61,7 @@ impl FlagRecord {
 
     /// Every value that the record has, with flags overriding the file.
     pub fn values(&self) -> ConfigValues {
-        self.file.clone().into_iter().chain(self.flags.clone()).collect()
+        self.file.clone().into_iter().chain(self.flags.clone()).collect_tree()
     }
 
     /// The values that the `earlier` record does not have.

@@ -7,9 +7,9 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
+use crate::hash_secret::HashSecret;
 use crate::keyspace::memory::allocated;
 use crate::keyspace::shape::{Encoding, Shape, ValueType};
-use crate::keyspace::terms::HashSecret;
 use crate::keyspace::tree::{Leaf, Tree};
 use crate::keyspace::types::hash;
 

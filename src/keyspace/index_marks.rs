@@ -1,23 +1,25 @@
 //! Marks that tell the search indexes what has changed in database 0. Hot path while there is an index.
 //!
 //! A changed key with an indexed prefix is *dirty*. A bucket is *stale* as a whole after a flush, a swap or a change of
-//! ownership, or when too many keys are dirty. `raft/indexing/` takes the marks and reads the keys (`kept.rs`). Marks
+//! ownership, or when too many keys are dirty. `group/indexing/` takes the marks and reads the keys (`kept.rs`). Marks
 //! are not replicated, and nothing that is replicated depends on them.
 //!
 //! § Marking is switched on in each bucket, not in the shared context. A detached bucket (`Entry::detach`) has the same
 //! context, and its changes are not changes of the keyspace.
 
+use std::any::Any;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use ahash::RandomState;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::keyspace::results::Key;
 use crate::keyspace::storage::{Bucket, INDEXED, Record};
 use crate::keyspace::store::Keyspace;
+use crate::keyspace::terms::Key;
 use crate::keyspace::terms::SlotState;
 use crate::planted::{self, Bug};
 use crate::slot::KeySlot;
@@ -35,6 +37,15 @@ pub(super) struct IndexMarks {
     count: AtomicU64,
     dirty_count: AtomicUsize,
     dirty_bytes: AtomicUsize,
+    backlog_bytes_max: AtomicUsize,
+    pub schemas: Arc<Schemas>,
+}
+
+/// The indexes' definitions, in a type of a higher layer. A scratch keyspace shares those of its source.
+#[derive(Debug, Default)]
+pub(super) struct Schemas {
+    are_set: AtomicBool,
+    list: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
 }
 
 #[derive(Debug)]
@@ -60,12 +71,21 @@ pub(crate) struct Backlog {
     pub key_count: usize,
     /// Their size when they were marked.
     pub bytes: usize,
+    /// What the node's memory allows. Writes wait at this size.
+    pub bytes_max: usize,
 }
 
 impl IndexMarks {
     pub fn new(hasher: RandomState) -> Self {
         let marked = Marked { prefixes: Vec::new(), dirty: HashMap::with_hasher(hasher), stale: BTreeSet::new() };
-        Self { marked: Mutex::new(marked), count: 0.into(), dirty_count: 0.into(), dirty_bytes: 0.into() }
+        Self {
+            marked: Mutex::new(marked),
+            count: 0.into(),
+            dirty_count: 0.into(),
+            dirty_bytes: 0.into(),
+            backlog_bytes_max: (DIRTY_BYTES_MAX / 8).into(),
+            schemas: Arc::default(),
+        }
     }
 
     pub fn covers(&self, key: &[u8]) -> bool {
@@ -96,7 +116,7 @@ impl Backlog {
     /// Whether the indexer has to catch up before defragmentation marks more keys. These limits are above those at
     /// which writes wait, so that writes cannot starve a pass, and well below those at which buckets turn stale.
     pub fn holds_up_defragmentation(self) -> bool {
-        self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= DIRTY_BYTES_MAX / 6
+        self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= self.bytes_max / 3 * 4
     }
 }
 
@@ -114,6 +134,22 @@ impl Keyspace {
         }
     }
 
+    pub(crate) fn set_schemas(&self, list: Option<Arc<dyn Any + Send + Sync>>) {
+        let schemas = &self.context.index_marks.schemas;
+        schemas.are_set.store(list.is_some(), Relaxed);
+        *schemas.list.lock() = list;
+    }
+
+    #[inline]
+    pub(crate) fn has_schemas(&self) -> bool {
+        self.context.index_marks.schemas.are_set.load(Relaxed)
+    }
+
+    /// § Only for the bounds of writes. They differ between replicas, so apply must not read them.
+    pub(crate) fn schemas<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.context.index_marks.schemas.list.lock().clone()?.downcast().ok()
+    }
+
     /// The number of marks so far. § Each mark raises it under the bucket's lock, so it covers every change that a
     /// client may know of. The applied index does not: a chunk is answered before its entry counts as applied.
     pub(crate) fn mark_count(&self) -> u64 {
@@ -123,7 +159,15 @@ impl Keyspace {
     #[inline]
     pub(crate) fn index_backlog(&self) -> Backlog {
         let marks = &self.context.index_marks;
-        Backlog { key_count: marks.dirty_count.load(Relaxed), bytes: marks.dirty_bytes.load(Relaxed) }
+        Backlog {
+            key_count: marks.dirty_count.load(Relaxed),
+            bytes: marks.dirty_bytes.load(Relaxed),
+            bytes_max: marks.backlog_bytes_max.load(Relaxed),
+        }
+    }
+
+    pub(crate) fn limit_index_backlog(&self, bytes_max: usize) {
+        self.context.index_marks.backlog_bytes_max.store(bytes_max.min(DIRTY_BYTES_MAX / 8), Relaxed);
     }
 
     /// No op may be applied until the caller has read the marked keys.

@@ -40,7 +40,8 @@ impl Drop for Isolation<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::terms::{HashSecret, SlotState};
+    use crate::hash_secret::HashSecret;
+    use crate::keyspace::terms::SlotState;
 
     #[test]
     fn a_busy_bucket_is_read_neither_alone_nor_with_others() {

@@ -59,10 +59,6 @@ impl Keyspace {
         Listening(self.context.clone())
     }
 
-    pub(crate) fn is_journal_on(&self) -> bool {
-        self.context.journal.is_on()
-    }
-
     #[inline]
     pub fn has_changes(&self) -> bool {
         self.context.journal.has_changes.load(Relaxed)

@@ -48,21 +48,9 @@ impl Keyspace {
         position: Position,
         run: impl FnOnce(&mut LockedBuckets<'_>) -> R,
     ) -> Applied<R> {
-        self.apply_together_at(key_slots, |_| position, run)
-    }
-
-    /// Like `apply_together`, for several ops at once. For each index of `key_slots`, `position_of` returns the
-    /// position of the last op on that bucket.
-    #[inline(always)]
-    pub(super) fn apply_together_at<R>(
-        &self,
-        key_slots: &[KeySlot],
-        position_of: impl Fn(usize) -> Position,
-        run: impl FnOnce(&mut LockedBuckets<'_>) -> R,
-    ) -> Applied<R> {
         let mut locked = LockedBuckets { keyspace: self, key_slots, guards: SmallVec::new() };
         locked.lock();
-        if locked.guards.iter().enumerate().any(|(at, bucket)| bucket.position >= position_of(at)) {
+        if locked.guards.iter().any(|bucket| bucket.position >= position) {
             return Applied::Skipped;
         }
         if locked.guards.iter().any(|bucket| bucket.state == SlotState::Absent) {
@@ -70,8 +58,8 @@ impl Keyspace {
         }
         let result = run(&mut locked);
         let bytes_before = self.bytes.load(Relaxed);
-        for (at, bucket) in locked.guards.iter_mut().enumerate() {
-            bucket.position = position_of(at);
+        for bucket in &mut locked.guards {
+            bucket.position = position;
             self.settle(&self.cells[bucket.key_slot.index()], bucket);
         }
         drop(locked);
@@ -153,6 +141,10 @@ impl<'a> LockedBuckets<'a> {
 }
 
 impl ReadBuckets<'_> {
+    pub(crate) fn has_bucket_of(&self, key: &[u8]) -> bool {
+        self.key_slots.binary_search(&KeySlot::of_key(key)).is_ok()
+    }
+
     /// The key's bucket.
     pub fn of(&self, key: &[u8]) -> &Bucket {
         self.guards[index_of(key, self.key_slots)].database(self.database).unwrap_or(&self.keyspace.empty)

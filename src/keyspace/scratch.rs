@@ -9,13 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ahash::RandomState;
 
+use crate::hash_secret::HashSecret;
 use crate::keyspace::entry::Lookup;
-use crate::keyspace::results::{Key, Results};
 use crate::keyspace::storage::{Bucket, Context, TableRef};
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{HashSecret, SlotState, Time};
+use crate::keyspace::terms::{Key, SlotState, Time};
 use crate::keyspace::transfer::Restored;
-use crate::keyspace::types::time_series::TimeSeries;
 use crate::slot::{KeySlot, Slot};
 
 /// Each key with the number of the last entry that has loaded it.
@@ -41,7 +40,9 @@ impl Scratch {
     /// An empty copy for keys of `source`.
     pub fn new(source: &Keyspace) -> Self {
         let (hasher, member_hasher) = (source.context.hasher.clone(), source.context.member_hasher);
-        let keyspace = Keyspace::of_context(Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) });
+        let mut context = Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) };
+        context.index_marks.schemas = source.context.index_marks.schemas.clone();
+        let keyspace = Keyspace::of_context(context);
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
         Self { keyspace, loaded: BTreeMap::new(), has_all: false, loaded_bytes: 0, entry: 0 }
     }
@@ -49,7 +50,11 @@ impl Scratch {
     /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
     pub(crate) fn begin_entry(&mut self, entry: u64) {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
-        self.keyspace.take_counts();
+    }
+
+    /// § An op must follow the same links on the copy as on the source; see `links.rs`.
+    pub(crate) fn link_like(&self, source: &Keyspace) {
+        self.keyspace.is_copy_of_part.store(!source.links_across_slots(), Relaxed);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -91,14 +96,6 @@ impl Scratch {
         Ok(())
     }
 
-    /// Makes available the keys that a loaded time series is linked to. § A command on the series may read and change
-    /// them without naming them.
-    pub(crate) fn load_linked(&mut self, source: &Keyspace, key: &[u8], database: u8) -> Result<(), NotOwned> {
-        let Some(series) = self.keyspace.stored_series(key, database) else { return Ok(()) };
-        let mut linked = series.linked_keys().filter(|other| TimeSeries::can_link(key, other));
-        linked.try_for_each(|other| self.load(source, other))
-    }
-
     /// Makes all keys of a key slot available. Sub-tables are shared with the source, so this does not visit keys.
     pub fn load_key_slot(&mut self, source: &Keyspace, key_slot: KeySlot) -> Result<(), NotOwned> {
         if self.is_whole(key_slot) {
@@ -124,20 +121,6 @@ impl Scratch {
         in_use.try_for_each(|key_slot| self.load_key_slot(source, key_slot))?;
         self.has_all = true;
         Ok(())
-    }
-
-    /// What this entry's ops have made of the keys. § Only if all keys were loaded one by one.
-    pub(crate) fn results(&self, has_joint_op: bool) -> Results {
-        let mut results = Results::new(&self.keyspace, has_joint_op);
-        for (key_slot, keys) in &self.loaded {
-            let keys = keys.as_ref().expect("no key slot was loaded whole");
-            self.keyspace.read(*key_slot, |bucket| {
-                if bucket.position().index == self.entry {
-                    results.add(bucket, keys.iter().filter(|(_, entry)| **entry == self.entry).map(|(key, _)| key));
-                }
-            });
-        }
-        results
     }
 
     /// Forgets the keys that were last loaded before `entry`. § Only if all keys were loaded one by one.

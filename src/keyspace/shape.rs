@@ -1,6 +1,6 @@
 //! The types of values and their encodings.
 
-/// The log stores a type by its position (`raft/outcomes/marker.rs`), so new types go to the end.
+/// The log stores a type by its position (`group/outcomes/marker.rs`), so new types go to the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ValueType {
     String,

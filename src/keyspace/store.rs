@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use parking_lot::RwLock;
 
 use crate::clock::Timestamp;
-use crate::keyspace::entry::Entry;
-use crate::keyspace::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
-use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
+use crate::hash_secret::HashSecret;
+use crate::keyspace::storage::{Bucket, Context, DATABASE_COUNT, ExportHolder, Size, WarmStep, prefetch};
+use crate::keyspace::terms::{Applied, Position, SlotState};
 use crate::keyspace::types::time_series::TimeSeries;
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 
@@ -26,11 +26,14 @@ pub struct Keyspace {
     /// What a reader sees of a database that has no keys in a bucket.
     pub(super) empty: Bucket,
     /// One bit per slot, for those that route requests: what counts is the buckets' state, under their locks.
-    owned: [AtomicU64; SLOT_COUNT / 64],
+    pub(super) owned: [AtomicU64; SLOT_COUNT / 64],
+    /// This is a scratch copy, which owns all slots, of a keyspace that does not.
+    pub(super) is_copy_of_part: AtomicBool,
     /// Of owned buckets, by database.
     totals: [Totals; DATABASE_COUNT],
     /// The bytes of all databases.
     pub(super) bytes: AtomicI64,
+    moving_bytes: AtomicI64,
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
     /// See [`Self::spare_bytes`].
@@ -90,8 +93,10 @@ impl Keyspace {
             empty: Bucket::new(context.clone(), KeySlot::of_key(b""), 0),
             context,
             owned: Default::default(),
+            is_copy_of_part: AtomicBool::new(false),
             totals: Default::default(),
             bytes: AtomicI64::new(0),
+            moving_bytes: AtomicI64::new(0),
             is_in_bulk_write: AtomicBool::new(false),
             spare_bytes: AtomicU64::new(u64::MAX),
             is_expiry_suspended: AtomicBool::new(false),
@@ -266,6 +271,18 @@ impl Keyspace {
         count_of(&self.bytes) + self.context.marks.ghosts.bytes()
     }
 
+    /// The memory of slots that are arriving or frozen, which [`Self::bytes`] leaves out.
+    pub(crate) fn moving_bytes(&self) -> u64 {
+        count_of(&self.moving_bytes)
+    }
+
+    /// Tells `holder` of each sub-table that a writer copies, for as long as the holder lives.
+    pub(crate) fn watch_copies(&self, holder: std::sync::Weak<dyn ExportHolder>) {
+        let mut holders = self.context.export_holders.lock();
+        holders.retain(|other| other.strong_count() > 0);
+        holders.push(holder);
+    }
+
     /// The memory that a write may spend on a copy which only shortens the time under a lock. § It differs between
     /// replicas, so no result may depend on it.
     pub(crate) fn spare_bytes(&self) -> u64 {
@@ -341,9 +358,7 @@ impl Keyspace {
 
     /// A clone of the key's time series, due or not.
     pub(crate) fn stored_series(&self, key: &[u8], database: u8) -> Option<TimeSeries> {
-        self.read_owned(KeySlot::of_key(key), database, |bucket| {
-            TimeSeries::of_entry(Entry::new(bucket.record(bucket.find(bucket.hash(key), key).ok()?), bucket))
-        })?
+        self.read_owned(KeySlot::of_key(key), database, |bucket| bucket.stored_series(key))?
     }
 
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {
@@ -405,15 +420,21 @@ impl Keyspace {
         }
         let size = match state {
             SlotState::Owned => bucket.size,
-            SlotState::Absent => Size::default(),
+            SlotState::Absent => Size { bytes: bucket.size.bytes, ..Size::default() },
         };
         if size != bucket.reported {
             self.report(cell, bucket, size);
         }
     }
 
-    fn report(&self, cell: &Cell, bucket: &mut Bucket, size: Size) {
-        let before = std::mem::replace(&mut bucket.reported, size);
+    fn report(&self, cell: &Cell, bucket: &mut Bucket, mut size: Size) {
+        let mut before = std::mem::replace(&mut bucket.reported, size);
+        // Bytes without keys are those of a bucket that is not owned.
+        for (size, sign) in [(&mut size, 1), (&mut before, -1)] {
+            if size.keys == 0 && size.bytes > 0 {
+                self.moving_bytes.fetch_add(sign * std::mem::take(&mut size.bytes) as i64, Relaxed);
+            }
+        }
         cell.keys.store(cell.keys.load(Relaxed) + size.keys as usize - before.keys as usize, Relaxed);
         let totals = &self.totals[usize::from(bucket.database)];
         let changes = [

@@ -22,6 +22,11 @@ pub struct NodeMetrics {
     pub memory_resident_bytes: Gauge,
     pub memory_keyspace_bytes: Gauge,
     pub memory_max_bytes: Gauge,
+    pub(crate) memory_limit_bytes: Gauge,
+    pub(crate) memory_charge_bytes: Gauge,
+    pub(crate) memory_capacity_bytes: Gauge,
+    pub(crate) memory_free_bytes: Gauge,
+    pub(crate) memory_overhead_bytes: Gauge,
     pub memory_log_bytes: Gauge,
     pub memory_clients_bytes: Gauge,
     pub cpu_seconds: Gauge,
@@ -33,6 +38,11 @@ pub struct NodeMetrics {
     pub(crate) proxies: Gauge,
     pub groups_without_leader: Gauge,
     pub replicas_stalled: Gauge,
+    pub(crate) cluster_split: Gauge,
+    pub(crate) memory_awaited: Gauge,
+    pub(crate) memory_full: Gauge,
+    pub(crate) memory_nearly_full: Gauge,
+    pub(crate) search_suspended: Gauge,
     pub slots_moving: Gauge,
     pub rebalance_paused: Gauge,
     pub(crate) last_backup: Gauge,
@@ -112,6 +122,11 @@ impl NodeMetrics {
             memory_resident_bytes: gauge!(names::MEMORY_RESIDENT_BYTES),
             memory_keyspace_bytes: gauge!(names::MEMORY_KEYSPACE_BYTES),
             memory_max_bytes: gauge!(names::MEMORY_MAX_BYTES),
+            memory_limit_bytes: gauge!(names::MEMORY_LIMIT_BYTES),
+            memory_charge_bytes: gauge!(names::MEMORY_CHARGE_BYTES),
+            memory_capacity_bytes: gauge!(names::MEMORY_CAPACITY_BYTES),
+            memory_free_bytes: gauge!(names::MEMORY_FREE_BYTES),
+            memory_overhead_bytes: gauge!(names::MEMORY_OVERHEAD_BYTES),
             memory_log_bytes: gauge!(names::MEMORY_LOG_BYTES),
             memory_clients_bytes: gauge!(names::MEMORY_CLIENTS_BYTES),
             cpu_seconds: gauge!(names::CPU_SECONDS),
@@ -123,6 +138,11 @@ impl NodeMetrics {
             proxies: gauge!(names::PROXIES),
             groups_without_leader: gauge!(names::GROUPS_WITHOUT_LEADER),
             replicas_stalled: gauge!(names::REPLICAS_STALLED),
+            cluster_split: gauge!(names::CLUSTER_SPLIT),
+            memory_awaited: gauge!(names::MEMORY_AWAITED),
+            memory_full: gauge!(names::MEMORY_FULL),
+            memory_nearly_full: gauge!(names::MEMORY_NEARLY_FULL),
+            search_suspended: gauge!(names::SEARCH_SUSPENDED),
             slots_moving: gauge!(names::SLOTS_MOVING),
             rebalance_paused: gauge!(names::REBALANCE_PAUSED),
             last_backup: gauge!(names::LAST_BACKUP),
@@ -138,6 +158,10 @@ impl NodeMetrics {
 
     pub fn disk_full() -> Gauge {
         gauge!(names::DISK_FULL)
+    }
+
+    pub(crate) fn memory_granted_bytes(part: &'static str) -> Gauge {
+        gauge!(names::MEMORY_GRANTED_BYTES, "part" => part)
     }
 
     pub(crate) fn history_seconds() -> Gauge {

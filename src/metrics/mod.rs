@@ -21,4 +21,4 @@ pub use latency::{LatencyCounts, LatencyHistogram};
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
 pub use write_stages::WriteStage;
-pub(crate) use write_stages::{StageTimes, WriteStages};
+pub(crate) use write_stages::{COMMIT_TIMES, StageTimes, WriteStages};

@@ -26,6 +26,12 @@ pub(super) const REMOTE_SESSIONS: &str = "kvorum_remote_sessions";
 pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
 pub(super) const MEMORY_KEYSPACE_BYTES: &str = "kvorum_memory_keyspace_bytes";
 pub(super) const MEMORY_MAX_BYTES: &str = "kvorum_memory_max_bytes";
+pub(super) const MEMORY_LIMIT_BYTES: &str = "kvorum_memory_limit_bytes";
+pub(super) const MEMORY_CHARGE_BYTES: &str = "kvorum_memory_charge_bytes";
+pub(super) const MEMORY_CAPACITY_BYTES: &str = "kvorum_memory_capacity_bytes";
+pub(super) const MEMORY_FREE_BYTES: &str = "kvorum_memory_free_bytes";
+pub(super) const MEMORY_OVERHEAD_BYTES: &str = "kvorum_memory_overhead_bytes";
+pub(super) const MEMORY_GRANTED_BYTES: &str = "kvorum_memory_granted_bytes";
 pub(super) const MEMORY_LOG_BYTES: &str = "kvorum_memory_log_bytes";
 pub(super) const MEMORY_CLIENTS_BYTES: &str = "kvorum_memory_clients_bytes";
 pub(super) const DISK_FULL: &str = "kvorum_disk_full";
@@ -39,6 +45,11 @@ pub(super) const NODES_UNREACHABLE: &str = "kvorum_nodes_unreachable";
 pub(super) const PROXIES: &str = "kvorum_proxies";
 pub(super) const GROUPS_WITHOUT_LEADER: &str = "kvorum_groups_without_leader";
 pub(super) const REPLICAS_STALLED: &str = "kvorum_replicas_stalled";
+pub(super) const CLUSTER_SPLIT: &str = "kvorum_cluster_split";
+pub(super) const MEMORY_AWAITED: &str = "kvorum_memory_awaited";
+pub(super) const MEMORY_FULL: &str = "kvorum_memory_full";
+pub(super) const MEMORY_NEARLY_FULL: &str = "kvorum_memory_nearly_full";
+pub(super) const SEARCH_SUSPENDED: &str = "kvorum_search_suspended";
 pub(super) const FOLLOWING: &str = "kvorum_following";
 pub(super) const FOLLOW_LINK_UP: &str = "kvorum_follow_link_up";
 pub(super) const FOLLOW_STOPPED: &str = "kvorum_follow_stopped";
@@ -109,7 +120,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (CONNECTIONS, Gauge, "Client connections now."),
     (CONNECTIONS_TOTAL, Counter, "Client connections accepted."),
     (CONNECTIONS_REJECTED, Counter, "Client connections refused because of maxclients or protected mode."),
-    (EVICTED_CLIENTS, Counter, "Clients closed because of maxmemory-clients."),
+    (EVICTED_CLIENTS, Counter, "Clients closed because of maxmemory-clients or the memory limit."),
     (
         CLIENT_BUFFERS_BYTES,
         Gauge,
@@ -125,6 +136,12 @@ static METRICS: &[(&str, Described, &str)] = &[
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
     (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),
     (MEMORY_MAX_BYTES, Gauge, "The limit on that memory: maxmemory on this node, or 0 for none."),
+    (MEMORY_LIMIT_BYTES, Gauge, "The node's memory limit: memory-limit, or what the system allows. 0 if unknown."),
+    (MEMORY_CHARGE_BYTES, Gauge, "Memory that counts against the limit, and that the kernel cannot reclaim."),
+    (MEMORY_CAPACITY_BYTES, Gauge, "The most data that the node can hold within its limit."),
+    (MEMORY_FREE_BYTES, Gauge, "The limit less the reserve, the charge and the grants that are not used yet."),
+    (MEMORY_OVERHEAD_BYTES, Gauge, "The charge beside the data and the grants: tables, caches and gaps."),
+    (MEMORY_GRANTED_BYTES, Gauge, "Memory that is granted to buffers and to work in progress, by part."),
     (MEMORY_LOG_BYTES, Gauge, "Memory of the replicas' logs, which maxmemory does not cover."),
     (MEMORY_CLIENTS_BYTES, Gauge, "Memory of client buffers, which maxmemory does not cover."),
     (
@@ -148,6 +165,11 @@ static METRICS: &[(&str, Described, &str)] = &[
     (PROXIES, Gauge, "Proxies that the cluster lists."),
     (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
     (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
+    (CLUSTER_SPLIT, Gauge, "1 while this node is unready because another cluster answers at its listed addresses."),
+    (MEMORY_AWAITED, Gauge, "1 while a replica on this node waits for memory."),
+    (MEMORY_FULL, Gauge, "1 while data that cannot be evicted fills maxmemory or the capacity."),
+    (MEMORY_NEARLY_FULL, Gauge, "1 while data that cannot be evicted takes 90% of maxmemory or of the capacity."),
+    (SEARCH_SUSPENDED, Gauge, "1 while a search index on this node is suspended for lack of memory."),
     (FOLLOWING, Gauge, "1 while the cluster follows a Redis and refuses writes."),
     (FOLLOW_LINK_UP, Gauge, "1 on the node whose link to that Redis is up and has loaded the snapshot."),
     (FOLLOW_STOPPED, Gauge, "1 if that link has stopped at something that Kvorum cannot apply."),
@@ -159,7 +181,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (KEYS, Gauge, "Keys, by group."),
     (KEYS_WITH_TTL, Gauge, "Keys with a time to live, by group."),
     (KEYS_EXPIRED, Counter, "Keys removed because their time had come, by group."),
-    (KEYS_EVICTED, Counter, "Keys removed because of maxmemory, by group. Every replica counts them."),
+    (KEYS_EVICTED, Counter, "Keys evicted for lack of memory, by group. Every replica counts them."),
     (KEYSPACE_HITS, Counter, "Reads on this node that found their key, by group."),
     (KEYSPACE_MISSES, Counter, "Reads on this node that did not find their key, by group."),
     (GROUP_IS_LEADER, Gauge, "1 where this node leads the group."),

@@ -1,6 +1,6 @@
 //! Where the time of sampled writes goes: a histogram for each stage, and one for the whole.
 //!
-//! `raft/proposal/write_trace.rs` takes the times, and `server/client/write_sampler.rs` chooses the writes.
+//! `raft/log/write_trace.rs` takes the times, and `server/client/write_sampler.rs` chooses the writes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,6 +11,10 @@ use super::latency::{BUCKET_COUNT, LatencyCounts, LatencyHistogram, bucket_of};
 use super::names;
 
 const STAGE_COUNT: usize = WriteStage::ALL.len();
+
+/// The time from proposing an entry to applying it, in all groups that this process leads. The status page needs this
+/// beside the sampled writes, which are too few at low rates, and the exported histograms, which cannot be read back.
+pub(crate) static COMMIT_TIMES: LatencyHistogram = LatencyHistogram::new();
 
 /// A part of a write's time at its leader. Each stage begins where the previous stage ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

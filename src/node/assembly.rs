@@ -16,16 +16,18 @@ use crate::bootstrap::FormationConfig;
 use crate::cluster::{
     Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings,
 };
+use crate::collections::CollectTree;
 use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
+use crate::group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use crate::keyspace::HashSecret;
 use crate::node::NodeError;
 use crate::raft::{
-    self, Disk, Fsync, MemoryAccounts, NodeFile, NodeLog, Reads, ReplicaSeed, Room, SnapshotTurns, Space, Timers,
-    Transport, TransportConfig, Wire, promise,
+    self, Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
 use crate::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
 use crate::slot::Slot;
+use crate::task::Spawn;
 use crate::tls::Tls;
 
 /// Hints and questions of peers that wait for the coordinator.
@@ -49,7 +51,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         http_port: config.http_port().unwrap_or(0),
     };
     let addresses_of = |listed: &[HostPort]| -> BTreeSet<Address> {
-        listed.iter().map(|listed| Address { host: listed.host.clone(), port: listed.port }).collect()
+        listed.iter().map(|listed| Address { host: listed.host.clone(), port: listed.port }).collect_tree()
     };
     let (purpose, mut addresses, replicas) = match config.join.is_empty() {
         true => (Purpose::FoundOrJoin, addresses_of(&config.initial_cluster), Some(config.replica_count())),
@@ -181,6 +183,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         founding_slots: Arc::new(move |group| slots_of(&slots_known, group).unwrap_or_default()),
         failed,
     };
+    transport.use_ledger(&seed.memory.ledger);
     let start = Start {
         announced: formation_config(config, topology.node(file.record.node)).info,
         file,
@@ -199,20 +202,19 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let replication = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&replication));
     let mut tasks = start_upkeep(config, &replication);
-    tasks.spawn(answer_questions(replication.clone(), questions_received));
-    tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
+    tasks.start(answer_questions(replication.clone(), questions_received));
+    tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, replication, transport, tasks))
 }
 
 fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(replication.peers.clone().keep_peer_ips(config.data_dir.clone()));
-    tasks.spawn(replication.members.clone().replace_lost_replicas());
+    tasks.start(replication.peers.clone().keep_peer_ips(config.data_dir.clone()));
+    tasks.start(replication.members.clone().replace_lost_replicas());
     if !config.is_socket_only() {
-        tasks.spawn(replication.members.clone().announce_address());
+        tasks.start(replication.members.clone().announce_address());
     }
-    tasks.spawn(replication.reports.clone().report_memory());
-    tasks.spawn(replication.reports.clone().watch_headroom());
+    tasks.start(replication.reports.clone().report_memory());
     tasks
 }
 

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::daemon::ignore_hangups;
 use crate::metrics::NodeMetrics;
 use crate::node::NodeError;
+use crate::task::{Spawn, spawn_blocking};
 use crate::tls::Tls;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,9 +19,9 @@ pub fn start(config: &Config, tasks: &mut JoinSet<()>) -> Result<Tls, NodeError>
     let tls = Tls::new(config)?;
     if tls.is_on() {
         publish_expiries(&tls);
-        tasks.spawn(keep_current(tls.clone(), signal(SignalKind::hangup())?));
+        tasks.start(keep_current(tls.clone(), signal(SignalKind::hangup())?));
     } else {
-        tasks.spawn(ignore_hangups()?);
+        tasks.start(ignore_hangups()?);
     }
     Ok(tls)
 }

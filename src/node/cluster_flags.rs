@@ -19,6 +19,7 @@ use crate::files::FlagRecord;
 use crate::raft::{self, NodeFile};
 use crate::random;
 use crate::replication::Replication;
+use crate::task::Spawn;
 
 pub struct ClusterFlags {
     directory: PathBuf,
@@ -36,7 +37,8 @@ impl ClusterFlags {
         topology: &Topology,
     ) -> io::Result<Self> {
         let directory = loaded.config.data_dir.clone();
-        let given = parameters.cluster_values().into_iter().filter(|(name, _)| loaded.given.contains(name));
+        let is_given = |name: &str| loaded.given.contains(name) || ConfigTable::is_directive_of(&loaded.config, name);
+        let given = parameters.cluster_values().into_iter().filter(|(name, _)| is_given(name));
         let (flags, from_file) = given.partition(|(name, _)| loaded.overriding.contains(name));
         let record = FlagRecord { cluster: topology.cluster_id().to_string(), flags, file: from_file };
         let earlier = FlagRecord::read(&directory)?.filter(|earlier| earlier.cluster == record.cluster);
@@ -57,7 +59,7 @@ impl ClusterFlags {
         let flags = change.map(|(source, values)| replication.settings.config_change(source, values));
         let sets_nothing = flags.is_none();
         replication.settings.start_config(flags);
-        background.spawn(replication.settings.clone().follow_config());
+        background.start(replication.settings.clone().follow_config());
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.
@@ -70,6 +72,6 @@ impl ClusterFlags {
         }
         // § The record is written last, so that a node that crashes before its flags are logged tries again.
         let replication = replication.clone();
-        background.spawn(async move { replication.settings.commit_flags(recording).await });
+        background.start(async move { replication.settings.commit_flags(recording).await });
     }
 }

@@ -26,6 +26,7 @@ use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, St
 use crate::node::NodeError;
 use crate::raft::{self, Membership, NodeFile, NodeLog, NodeRecord};
 use crate::server::{GatewayConnection, GatewayPeer, Shared};
+use crate::task::Spawn;
 use crate::transfer::import_in_process;
 use crate::web::Health;
 
@@ -112,13 +113,14 @@ impl FirstLoad {
 
 async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
     let (config, connect, mut watching) = (shared.config.clone(), private_server(shared), JoinSet::new());
-    if shared.replication.replicas.topology().storage() == Storage::Disk {
+    let topology = shared.replication.replicas.newest_topology();
+    if topology.storage() == Storage::Disk {
         // Ends the load with an error before the disk is full.
         let space = shared.replication.replicas.space().clone();
-        watching.spawn(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
+        watching.start(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
     }
     raft::blocking(move || {
-        let report = import_in_process(&path, &config, connect)?;
+        let report = import_in_process(&path, &config, &topology, connect)?;
         sync_log(&config.data_dir.join(LOG_DIRECTORY))?;
         remove_marker(&config.data_dir)?;
         Ok(report)

@@ -81,11 +81,10 @@ fn begin_anew(config: &Config, record: &NodeRecord) -> Result<PathBuf, NodeError
 
 /// As the same process, with the same flags. Returns only if that fails.
 pub fn start_again(owed: Option<Owed>) -> String {
-    let program = match std::env::current_exe() {
-        Ok(program) => program,
+    let mut command = match crate::platform::own_program() {
+        Ok(command) => command,
         Err(error) => return format!("start this node again: its program is not to be found: {error}"),
     };
-    let mut command = std::process::Command::new(program);
     match owed {
         Some(Owed { asker, reply }) => command.env(OWED_REPLY, reply).stdin(OwnedFd::from(asker)),
         None => command.env_remove(OWED_REPLY),

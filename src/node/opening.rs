@@ -8,15 +8,20 @@ use crate::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
 use crate::cluster::{GroupCount, Topology, WantedSettings};
 use crate::config::{Config, Storage};
+use crate::ledger::Ledger;
 use crate::node::assembly::fsync_of;
 use crate::node::{NodeError, fatal_entries, file_modes, first_load};
-use crate::platform;
+use crate::platform::{self, MemoryGauge};
 use crate::raft::{self, JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
 use crate::replication::check_no_copy_over;
 use crate::web::{Health, tell_waits};
 
 /// For the entries of all replicas together. A follower that is further behind is fed from the log's files.
 const LOG_MEMORY_BYTES: u64 = 16 << 20;
+/// Under a low memory limit, those entries take this part of the working room.
+const LOG_MEMORY_PART: u64 = 8;
+/// The part of the working room for entries that wait for a slow disk.
+const LOG_BACKLOG_PART: u64 = 2;
 
 /// Replays the log on another thread, so that this thread keeps answering probes and signals. `None` if the node is
 /// told to stop first. The process then exits in the middle of the replay, which is as safe as a crash at that point.
@@ -144,10 +149,12 @@ pub(super) fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, R
         Some(Membership::Empty | Membership::Planned(_)) | None => config.founding_storage(),
     };
     let fsync = fsync_of(config, storage);
-    let options =
-        LogOptions { fsync, segment_bytes: config.log_segment_bytes.0, accept_loss, memory_bytes: LOG_MEMORY_BYTES };
+    let working_bytes = Ledger::new(0, Some(MemoryGauge::new(config.memory_limit.0))).working_bytes();
+    let memory_bytes = LOG_MEMORY_BYTES.min(working_bytes / LOG_MEMORY_PART);
+    let options = LogOptions { fsync, segment_bytes: config.log_segment_bytes.0, accept_loss, memory_bytes };
     let (log, recovered) = NodeLog::open(&config.data_dir.join(LOG_DIRECTORY), options)?;
-    // Recovery has read whole segments, and the snapshots are loaded next.
+    log.limit_backlog(working_bytes / LOG_BACKLOG_PART);
+    // Recovery has freed its buffers, and the snapshots are loaded next.
     platform::release_free_memory();
     if let Some(dropped) = &recovered.dropped_tail {
         tracing::warn!(

@@ -19,6 +19,7 @@ use crate::platform;
 use crate::raft::{RealDisk, Transport, TransportConfig};
 use crate::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
 use crate::server::{Shared, answer_peers, relay_messages};
+use crate::task::Spawn;
 use crate::web::{Health, responder, serve_pages, tell_waits};
 use crate::workers::Workers;
 
@@ -53,17 +54,18 @@ pub(super) async fn serve(
     let (router, transport) = connect(&config, &formation, welcome, &parameters, workers, &mut background)?;
     let replication = router.replication();
     let mut routing = JoinSet::new();
-    routing.spawn(router.run(formation.intent.addresses));
+    background.start(replication.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
+    routing.start(router.run(formation.intent.addresses));
 
     replication.settings.start_config(None);
     let shared = Arc::new(Shared::new(replication.clone(), config, loaded.file, parameters));
     // § Before the first client, or the proxy would admit anybody.
     shared.update_users();
-    background.spawn(users::follow(shared.clone()));
-    background.spawn(replication.settings.clone().follow_config());
-    background.spawn(relay_messages(shared.clone()));
-    background.spawn(answer_peers(shared.clone()));
-    background.spawn(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
+    background.start(users::follow(shared.clone()));
+    background.start(replication.settings.clone().follow_config());
+    background.start(relay_messages(shared.clone()));
+    background.start(answer_peers(shared.clone()));
+    background.start(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
     replication.proxy.wait_for_servers().await;
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
@@ -141,6 +143,7 @@ fn connect(
         news,
         connections: connections_received,
     });
-    background.spawn(answer_questions(router.replication(), questions_received));
+    transport.use_ledger(router.replication().replicas.ledger());
+    background.start(answer_questions(router.replication(), questions_received));
     Ok((router, transport))
 }

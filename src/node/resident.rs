@@ -6,21 +6,8 @@
 //!
 //! Outside Linux the resident size cannot be read, so a pass runs whenever the data has shrunk.
 //!
-//! # What a node holds beside its data
-//!
-//! * About 2 MB of empty tables per replica, and deleted or replaced values of up to 4 MB beyond the data's own peak.
-//! * Per group, a long write's result and working memory, which is up to four times the values that it reads.
-//! * Per group, the writes of a transaction or script, and copies of the parts of values that it changes.
-//! * The original of a string above 128 KB that was set whole, until each 128 KB of it has been edited.
-//! * The newest log entries: 16 MB for all replicas, and large entries until they are applied. An older entry takes 32
-//!   bytes until a snapshot lets it go.
-//! * Entries on their way to a replica: 8 MB, or one larger entry.
-//! * Requests above 128 KB: 12 MB at a time, or one larger request, held twice. Others wait in their sockets.
-//! * Other requests and replies: `maxmemory-clients`, and the largest client.
-//! * Outcomes of forwarded writes: 16 MB of replies per replica, about 250 bytes for each write in flight, and 5 MB for
-//!   the ids of their messages.
-//! * During a snapshot, the values that are replaced before it has written them.
-//! * At the start, one log segment, before the data is loaded.
+//! § Writers wait while the ledger has no free memory, and a cache evicts for gaps only after a pass has failed to
+//! close them. So whenever memory is short and the gaps are large, a pass must run and report its end to the ledger.
 
 mod pass;
 mod policy;
@@ -37,13 +24,16 @@ use crate::clock::until_tick;
 use crate::platform::{self, HugePages};
 use crate::raft::{self, NodeLog};
 use crate::server::Shared;
+use crate::task::Spawn;
 
 use pass::Pass;
 use policy::{Pace, Policy, Reading};
 
 const TICK: Duration = Duration::from_millis(100);
-/// Work that is never urgent is done on every so many ticks.
-const SLOW_TICKS: u64 = 5;
+/// The tick while memory is short.
+const SHORT_TICK: Duration = Duration::from_millis(20);
+/// Work that is never urgent is done at this interval.
+const SLOW_INTERVAL: Duration = Duration::from_millis(450);
 /// Time spent on huge pages per slow tick.
 const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 
@@ -51,40 +41,53 @@ const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared), Instant::now());
     let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
-    for tick in 1u64.. {
+    let (replicas, mut slow_tick, mut is_short) = (&shared.replication.replicas, Instant::now(), false);
+    let ledger = replicas.ledger();
+    loop {
         match &mut pass {
             Some(running) => {
-                let pace = if policy.is_pressed(read(&shared)) { running.pace_if_pressed } else { Pace::Gentle };
-                if !running.advance(&shared, pace).await {
+                let is_pressed = is_short || policy.is_pressed(read(&shared));
+                if !running.advance(&shared, if is_pressed { running.pace_if_pressed } else { Pace::Gentle }).await {
                     release_free_memory(&workers).await;
+                    replicas.refresh_memory();
+                    ledger.note_pass(freed_bytes(&shared).saturating_sub(running.freed_bytes_before));
                     policy.note_pass(read(&shared), Instant::now());
                     pass = None;
                 }
             }
-            None => tokio::time::sleep(until_tick(TICK)).await,
+            None => tokio::time::sleep(if is_short { SHORT_TICK } else { until_tick(TICK) }).await,
         }
-        let (reading, is_slow_tick) = (read(&shared), tick.is_multiple_of(SLOW_TICKS));
+        let (reading, is_slow_tick) = (read(&shared), slow_tick.elapsed() >= SLOW_INTERVAL);
+        if is_slow_tick {
+            slow_tick = Instant::now();
+        }
         let is_requested = pass.is_none() && shared.purge_requested.swap(false, Ordering::Relaxed);
         if is_slow_tick && let Some(log) = &log {
             log.release_idle();
         }
         // A pass empties most pages only towards its end, and loses time while it waits for the workers.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
-        // Writes may be waiting for the memory that an earlier write has freed.
-        let is_awaited = pass.is_none() && shared.replication.replicas.is_memory_tight();
-        if is_requested || is_pressed || is_awaited || (is_slow_tick && policy.has_settled(reading)) {
+        let is_awaited = ledger.take_awaited();
+        is_short = policy::is_short(&ledger.balance(), is_awaited);
+        if is_requested || is_pressed || is_short || (is_slow_tick && policy.has_settled(reading)) {
+            replicas.refresh_memory();
             release_free_memory(&workers).await;
         }
-        let reading = read(&shared);
-        match (&mut pass, policy.wants_pass(reading, Instant::now()).or(is_requested.then_some(Pace::Gentle))) {
+        let (reading, now) = (read(&shared), Instant::now());
+        let wanted = policy.wants_pass(reading, now).or(is_requested.then_some(Pace::Gentle));
+        let is_needed = is_short && policy.needs_pass(&ledger.measure(), is_awaited, now);
+        match (&mut pass, if is_needed { Some(Pace::Urgent) } else { wanted }) {
             (Some(running), Some(Pace::Urgent)) => running.pace_if_pressed = Pace::Urgent,
             (None, Some(pace)) => {
                 policy.begin_pass(reading);
-                pass = Some(Pass::new(&shared, pace));
+                pass = Some(Pass::new(&shared, pace, freed_bytes(&shared)));
             }
             (Some(_), Some(Pace::Gentle)) | (_, None) => (),
         }
-        if is_slow_tick && let Some(mut pages) = huge_pages.take() {
+        if is_slow_tick
+            && !is_short
+            && let Some(mut pages) = huge_pages.take()
+        {
             let sweep = move || {
                 pages.sweep(reading.resident_bytes, SWEEP_TIME_MAX);
                 pages
@@ -97,10 +100,18 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
 fn read(shared: &Shared) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
     for group in shared.replication.replicas.groups() {
-        reading.data_bytes += group.used_bytes();
+        reading.data_bytes += group.used_bytes() + group.keyspace().moving_bytes();
         reading.keys += group.keyspace().counters().keys;
     }
     reading
+}
+
+/// A sum that rises by about the keys that are deleted or evicted.
+fn freed_bytes(shared: &Shared) -> u64 {
+    // Keys that grow lower the sum, so it starts high.
+    shared.replication.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
+        sum.wrapping_add(group.keyspace().turnover().created_bytes).wrapping_sub(group.keyspace().bytes())
+    })
 }
 
 /// The bulk goes back to the kernel on a thread of its own, because the workers have heartbeats to answer.
@@ -114,7 +125,7 @@ async fn release_free_memory(workers: &[Handle]) {
 async fn on_every_thread(workers: &[Handle], call: fn()) {
     let mut tasks = JoinSet::new();
     for worker in workers {
-        tasks.spawn_on(async move { call() }, worker);
+        tasks.start_on(async move { call() }, worker);
     }
     call();
     while tasks.join_next().await.is_some() {}

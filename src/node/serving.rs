@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::bootstrap::OpenPort;
 use crate::server::{Listener, SentinelListener, Shared, serve_peers};
+use crate::task;
 
 pub struct Serving {
     stop: watch::Sender<bool>,
@@ -28,14 +29,14 @@ impl Serving {
         let listener = Listener::take_over(port, shared.clone(), runtimes.to_vec())?;
         let sentinel = SentinelListener::bind(shared.clone(), runtimes.to_vec())?;
         let (stop, mut stopped) = watch::channel(false);
-        let clients = tokio::spawn(listener.run(stopped.clone(), drain_max));
-        let sentinel = tokio::spawn(sentinel.run(stopped.clone()));
+        let clients = task::spawn(listener.run(stopped.clone(), drain_max));
+        let sentinel = task::spawn(sentinel.run(stopped.clone()));
         let stopped = async move { drop(stopped.wait_for(|stop| *stop).await) };
         Ok(Self {
             stop,
             clients,
             sentinel,
-            peers: tokio::spawn(serve_peers(shared.clone(), runtimes.to_vec(), stopped)),
+            peers: task::spawn(serve_peers(shared.clone(), runtimes.to_vec(), stopped)),
         })
     }
 

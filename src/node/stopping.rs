@@ -55,7 +55,7 @@ impl RunningNode {
         };
         let alone = tokio::time::timeout_at(deadline, orderly).await.unwrap_or_else(|_| {
             tracing::warn!("the time for an orderly stop is over");
-            Err(Failure::Later("it did not stop in time".to_owned()))
+            Err(Failure("it did not stop in time".to_owned()))
         });
         self.log.close();
         tracing::info!("stopped");

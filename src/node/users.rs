@@ -20,6 +20,7 @@ use crate::node::NodeError;
 use crate::raft;
 use crate::replication::UserFailure;
 use crate::server::Shared;
+use crate::task::Spawn;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -63,13 +64,13 @@ impl StartingUsers {
         }
         let has_news = change.record.is_some() || !edits.is_empty();
         shared.overlay_users(has_news.then_some(edits));
-        background.spawn(follow(shared.clone()));
+        background.start(follow(shared.clone()));
         let default = shared.users.get(DEFAULT_USER).filter(|account| account.user.is_on && !password.0.is_empty());
         if default.is_some_and(|account| !account.user.accepts(password.0.as_bytes())) {
             tracing::warn!("requirepass admits no client, because the default user has other passwords; see ACL LIST");
         }
         if has_news {
-            background.spawn(change.commit());
+            background.start(change.commit());
         } else {
             change.record_password().await;
         }

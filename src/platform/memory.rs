@@ -18,11 +18,9 @@ pub fn memory_bytes_max() -> Option<u64> {
 }
 
 /// The resident size at which this process fails: [`memory_bytes_max`], or what fits into its address space.
-pub(crate) fn resident_bytes_max() -> Option<u64> {
+pub(super) fn resident_bytes_max() -> Option<u64> {
     let of_address_space = getrlimit(Resource::As).current.map(resident_in_address_space);
-    // Tests may not be allowed to make a cgroup, so a build with debug assertions can pretend to have one.
-    let pretended = cfg!(debug_assertions).then(|| std::env::var("_KVORUM_RESIDENT_BYTES_MAX").ok()?.parse().ok());
-    memory_bytes_max().into_iter().chain(of_address_space).chain(pretended.flatten()).min()
+    memory_bytes_max().into_iter().chain(of_address_space).min()
 }
 
 /// The program and the threads' stacks take address space, the allocator reserves it 128 MiB at a time, and some of its
@@ -33,7 +31,7 @@ fn resident_in_address_space(bytes: u64) -> u64 {
 
 /// About the largest block that can be allocated now; `None` unless the address space is limited. The allocator never
 /// gives address space back, so much free memory may lie in holes that are too small for a large write.
-pub(crate) fn block_bytes_max() -> Option<u64> {
+pub(super) fn block_bytes_max() -> Option<u64> {
     // The allocator asks for this much more, to align a block.
     const ALIGNMENT_BYTES: u64 = 32 << 20;
     const SMALL_BYTES: u64 = 4 << 20;
@@ -55,9 +53,14 @@ fn smallest_limit(read: impl Fn(&str) -> String) -> Option<u64> {
     let meminfo = read("/proc/meminfo");
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let machine = total.and_then(|kilobytes| kilobytes.trim().parse::<u64>().ok()?.checked_mul(1024));
-    let files = read("/proc/self/cgroup").lines().flat_map(limit_files).collect::<Vec<_>>();
+    tightest_cgroup(&read).map(|(bytes, _)| bytes).into_iter().chain(machine).min()
+}
+
+/// The least limit among this process's cgroup and its ancestors, and the directory of the cgroup that has it.
+pub(super) fn tightest_cgroup(read: &dyn Fn(&str) -> String) -> Option<(u64, String)> {
     // Without a limit, version 2 says "max", and version 1 a number larger than any machine's memory.
-    files.iter().filter_map(|file| read(file).trim().parse().ok()).chain(machine).min()
+    let limit_in = |file: String| Some((read(&file).trim().parse().ok()?, file.rsplit_once('/')?.0.to_owned()));
+    read("/proc/self/cgroup").lines().flat_map(limit_files).filter_map(limit_in).min_by_key(|(bytes, _)| *bytes)
 }
 
 /// The files that may hold a memory limit, for one line of /proc/self/cgroup. They include the root's file, because a

@@ -1,7 +1,8 @@
 //! The process's memory as the allocator and the kernel see it: returning free pages, and huge pages.
 //!
 //! Neither std nor the `mimalloc` crate offers these calls, so they are declared here. None of them changes what the
-//! program can read. Miri cannot run foreign functions; `tests/cluster/memory.rs` runs them in real nodes.
+//! program can read. Miri cannot run foreign functions; `tests/cluster/memory/resident_size.rs` runs them in real
+//! nodes.
 
 #![allow(unsafe_code)]
 
@@ -45,7 +46,10 @@ pub(crate) fn use_one_libc_arena() {
 
 /// Resident bytes that no file backs. 0 where the system does not say.
 pub fn anonymous_resident_bytes() -> u64 {
-    let statm = proc_text("/proc/self/statm");
+    anonymous_bytes_in(&proc_text("/proc/self/statm"))
+}
+
+pub(super) fn anonymous_bytes_in(statm: &str) -> u64 {
     let mut pages = statm.split_whitespace().skip(1).map(|word| word.parse::<u64>().unwrap_or(0));
     let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
     resident.saturating_sub(of_files) * rustix::param::page_size() as u64

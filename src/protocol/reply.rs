@@ -25,6 +25,8 @@ const LARGE_BYTES_MIN: usize = 16 * 1024;
 const LONG_BYTES_MIN: usize = 1 << 20;
 /// ... from this size on.
 const LARGE_BYTES_MIN_IN_LONG: usize = 1024;
+/// A metered reply asks for at least this much at a time.
+const METERED_BYTES_MIN: usize = 64 << 10;
 /// Limit on the replies of one command, or of the commands that are answered together. Redis has no such limit and can
 /// run out of memory: `MGET k k k ..` of one large value makes a reply as large as the client likes.
 pub const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -61,20 +63,24 @@ pub struct Reply {
     limit: Limit,
 }
 
-/// What happens before a reply's buffer grows for a bulk string.
+/// What happens before a reply's buffer grows.
 #[derive(Debug, Default)]
 enum Limit {
     #[default]
     None,
     /// The rest of the reply is discarded if the buffer would pass this size.
     Kept(usize),
-    Metered(Arc<dyn ReplyMeter>),
+    /// The meter is asked before the buffer passes this length. If it refuses, the rest of the reply is discarded.
+    Metered(Arc<dyn ReplyMeter>, usize),
 }
 
 /// Counts a reply's memory while it is built. The budget of clients implements this from a higher layer.
 pub(crate) trait ReplyMeter: std::fmt::Debug + Send + Sync {
-    /// Counts bytes that are about to be allocated. This may block until there is room for them.
-    fn add(&self, bytes: usize);
+    /// Asks for bytes that are about to be used. This may block until there is room. False if there is none.
+    fn add(&self, bytes: usize) -> bool;
+
+    /// The capacity for a buffer that has to grow to `bytes`. It takes memory only as it is filled.
+    fn capacity_for(&self, bytes: usize) -> usize;
 
     /// The limit on the buffers of all clients.
     fn bytes_max(&self) -> usize;
@@ -187,13 +193,29 @@ impl Reply {
         Self { protocol, limit: Limit::Kept(bytes_max), ..Self::default() }
     }
 
-    /// Only for a thread that may block. `None` ends the counting.
-    pub(crate) fn set_meter(&mut self, meter: Option<Arc<dyn ReplyMeter>>) {
-        self.limit = meter.map_or(Limit::None, Limit::Metered);
+    /// For one of many replies that are built together, which therefore asks sooner than after [`Self::set_meter`].
+    pub(crate) fn metered(protocol: Protocol, meter: Arc<dyn ReplyMeter>) -> Self {
+        Self { protocol, limit: Limit::Metered(meter, METERED_BYTES_MIN), ..Self::default() }
+    }
+
+    /// A long reply asks the meter as it grows.
+    pub(crate) fn set_meter(&mut self, meter: Arc<dyn ReplyMeter>) {
+        self.limit = Limit::Metered(meter, LONG_BYTES_MIN);
+    }
+
+    /// False if the meter has refused. What was written past `start` is then taken back.
+    #[must_use]
+    pub(crate) fn end_meter(&mut self, start: usize) -> bool {
+        self.limit = Limit::None;
+        let is_refused = std::mem::take(&mut self.discarded);
+        if is_refused {
+            self.take_back(start);
+        }
+        !is_refused
     }
 
     pub(crate) fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
-        if let Limit::Metered(meter) = &self.limit { Some(meter.clone()) } else { None }
+        if let Limit::Metered(meter, _) = &self.limit { Some(meter.clone()) } else { None }
     }
 
     pub fn protocol(&self) -> Protocol {
@@ -336,26 +358,37 @@ impl Reply {
     }
 
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if self.discarded {
+        if !self.make_room(bytes.len() + 32) {
             return;
         }
-        let needed = bytes.len() + 32;
-        if self.buffer.capacity() - self.buffer.len() < needed && !self.grow(needed) {
-            return;
-        }
-        self.number(b'$', bytes.len() as i64);
+        self.put_number(b'$', bytes.len() as i64);
         self.buffer.put_slice(bytes);
         self.buffer.put_slice(b"\r\n");
     }
 
-    /// False if the reply is discarded instead.
+    /// False if the reply is discarded instead. § Every element asks, since millions of small ones make a large reply.
+    #[inline]
+    pub(crate) fn make_room(&mut self, bytes: usize) -> bool {
+        let granted = if let Limit::Metered(_, granted) = self.limit { granted } else { usize::MAX };
+        !self.discarded && (self.buffer.len() + bytes <= self.buffer.capacity().min(granted) || self.grow(bytes))
+    }
+
     #[inline(never)]
     fn grow(&mut self, bytes: usize) -> bool {
-        match &self.limit {
-            Limit::None => (),
-            Limit::Kept(bytes_max) => self.discarded = self.buffer.len() + bytes > *bytes_max,
-            // The buffer at least doubles.
-            Limit::Metered(meter) => meter.add(bytes.max(self.buffer.capacity())),
+        let len = self.buffer.len();
+        match &mut self.limit {
+            Limit::Kept(bytes_max) => self.discarded |= len + bytes > *bytes_max,
+            Limit::Metered(meter, granted) if len + bytes > *granted => {
+                *granted = len + bytes + (len / 16).max(METERED_BYTES_MIN);
+                let is_copied = self.buffer.capacity() < *granted;
+                self.discarded |= !meter.add(*granted - if is_copied { 0 } else { len });
+                if is_copied && !self.discarded {
+                    let mut larger = BytesMut::with_capacity(meter.capacity_for(*granted));
+                    larger.put_slice(&self.buffer);
+                    self.buffer = larger;
+                }
+            }
+            Limit::None | Limit::Metered(..) => (),
         }
         if !self.discarded {
             self.buffer.reserve(bytes);
@@ -366,12 +399,11 @@ impl Reply {
     /// Writes a bulk string of `length` bytes that come in pieces. A large string is kept by reference count until the
     /// reply is filled in.
     pub fn bulk_pieces(&mut self, length: usize, pieces: impl IntoIterator<Item = Bytes>) {
-        if self.discarded {
+        let large_min = if self.buffer.len() >= LONG_BYTES_MIN { LARGE_BYTES_MIN_IN_LONG } else { LARGE_BYTES_MIN };
+        if !self.make_room(if length < large_min { length + 32 } else { 32 }) {
             return;
         }
-        self.number(b'$', length as i64);
-        let is_long = self.buffer.len() >= LONG_BYTES_MIN;
-        let large_min = if is_long { LARGE_BYTES_MIN_IN_LONG } else { LARGE_BYTES_MIN };
+        self.put_number(b'$', length as i64);
         for value in pieces {
             if length < large_min {
                 self.buffer.put_slice(&value);
@@ -454,13 +486,13 @@ impl Reply {
 
     /// Text for people; `format` has three letters, `txt` or `mkd`.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
-        if self.discarded {
+        if !self.make_room(text.len() + 32) {
             return;
         }
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
-                self.number(b'=', text.len() as i64 + 4);
+                self.put_number(b'=', text.len() as i64 + 4);
                 self.buffer.put_slice(format.as_bytes());
                 self.buffer.put_u8(b':');
                 self.buffer.put_slice(text);
@@ -471,17 +503,16 @@ impl Reply {
 
     /// Bytes that are encoded already.
     pub fn append_raw(&mut self, bytes: &[u8]) {
-        if !self.discarded {
+        if self.make_room(bytes.len()) {
             self.buffer.put_slice(bytes);
         }
     }
 
     /// A line may hold no line break: what a client sent and an error repeats must not forge a reply.
     fn line(&mut self, kind: u8, text: &[u8]) {
-        if self.discarded {
+        if !self.make_room(text.len() + 3) {
             return;
         }
-        self.buffer.reserve(text.len() + 3);
         self.buffer.put_u8(kind);
         let start = self.buffer.len();
         self.buffer.put_slice(text);
@@ -494,9 +525,13 @@ impl Reply {
     }
 
     fn number(&mut self, kind: u8, value: i64) {
-        if self.discarded {
-            return;
+        // Most numbers are short, and must not make a buffer grow that was sized for them.
+        if self.make_room(if (0..10_000).contains(&value) { 7 } else { 24 }) {
+            self.put_number(kind, value);
         }
+    }
+
+    fn put_number(&mut self, kind: u8, value: i64) {
         // Sign, 19 digits, kind, CRLF.
         let mut text = [0u8; 24];
         let mut at = text.len() - 2;

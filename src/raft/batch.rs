@@ -3,7 +3,7 @@
 //! ```text
 //! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64 | ops ... | trailer
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
-//! trailer:  markers ... | their length u32                                  (see raft/outcomes/marker.rs)
+//! trailer:  markers ... | their length u32                                  (see group/outcomes/marker.rs)
 //! ```
 //! All integers are little-endian.
 //! * `kind` is 1 for ops of a data group and 2 for a meta op (one postcard value). From feature level 2 on, it is 3 for

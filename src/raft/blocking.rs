@@ -4,6 +4,8 @@ use std::io;
 
 use futures_util::FutureExt;
 
+use crate::task;
+
 /// Sleeps in blocking work that is not urgent, so that other threads get the core. A simulation does not sleep.
 pub fn rest(duration: std::time::Duration) {
     #[cfg(test)]
@@ -22,7 +24,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         tokio::time::sleep(std::time::Duration::from_millis(crate::random::draw_u64() % late)).await;
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+    task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
 /// Like [`blocking_interleaved`], for work that allocates data which outlives it. The work runs on a new thread, which

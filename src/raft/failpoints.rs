@@ -1,5 +1,5 @@
 //! Points at which a test can make a real process wait, in order to kill nodes between two steps of a change or to
-//! delay a step (`tests/cluster/crashes.rs`). They work only in builds with debug assertions.
+//! delay a step (`tests/cluster/guarantees/crashes.rs`). They work only in builds with debug assertions.
 //!
 //! `_KVORUM_HALTS` names a directory. A step waits while that directory has a file `STEP` or `STEP-GROUP`. The waiting
 //! process writes the group's number to a file of the same name with the extension `.reached`.

@@ -5,7 +5,8 @@
 //! | 1 | 0.1 | 1 to 30 | `KVSNAP01` | 6 |
 //! | 2 | 0.2 | up to 285 | `KVSNAP02` | 7 |
 //! | 3 | 0.3 | up to 400 | `KVSNAP03` | 8 |
-//! | 4 | 0.4 | 500 to 699 | `KVSNAP04` | 9 |
+//! | 4 | 0.4 | up to 590 | `KVSNAP04` | 9 |
+//! | 5 | 0.5 | 700 to 899 | `KVSNAP05` | 10 |
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.
@@ -24,7 +25,7 @@
 //! | new option or meaning of a logged command | its function | `DbMut::require_level` |
 //! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
 //! | marker of a forwarded call | `TICKET_LEVEL` | `Group::floor`, without which no call has a ticket |
-//! | meta op | `MetaOp::level` | `group/meta.rs`, before it is proposed |
+//! | meta op | `MetaOp::level` | `group/replica/meta.rs`, before it is proposed |
 //! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
 //! | variant of a stored or sent enum | the enum's `level`, which `tests/tidy/levels.rs` demands | its sender |
 //!

@@ -1,101 +1,70 @@
-//! Raft: the log, the transport, groups and the meta group. openraft appears here alone.
+//! Raft: one node's log, its snapshot files, its transport and its leases, on top of openraft.
 //!
-//! Each folder imports only from those below it in this table; `tests/tidy/layers.rs` checks that.
+//! Nothing here knows what an entry's ops mean, or what a snapshot's blocks hold: that is `group/`. Each folder imports
+//! only from those below it in this table; `tests/tidy/layers.rs` checks both rules.
 //!
 //! | folder | what it holds |
 //! |---|---|
-//! | `released` | the paths under which releases 0.1 to 0.3 offered the items of `bootstrap` and `replication` |
-//! | `offline` | replaying data directories without Raft, for `kvorum backup --data-dir` |
-//! | `group` | one running replica: its handle and its tasks |
-//! | `memory` | the memory limit: what nodes use, and what each leader evicts |
-//! | `state_machine` | a data group's replicated state, and applying entries to it |
-//! | `indexing` | a replica's search indexes, and the cuts that keep them equal to its keys |
+//! | `released` | the paths under which earlier releases offered the items of higher layers |
+//! | `membership` `election` | changing a group's voters and learners; who leads it |
 //! | `transport` | connections and messages between nodes |
 //! | `snapshot` | snapshot files |
 //! | `log` | the node's write-ahead log, shared by all groups, and free disk space |
-//! | `proposal` | writes on their way into the log |
-//! | `headroom` | the memory that the nodes have left below their own limits |
-//! | `outcomes` | what has become of forwarded writes |
 //! | `lease` | the leader lease |
 //! | `disk` | the data directory's small files |
-//! | `batch` `types` `runtime` `blocking` `failpoints` | the entry format, openraft's types, tools for all folders |
+//! | `batch` `level` | the entry format; feature levels |
+//! | `types` `runtime` `watch` `blocking` `failpoints` | openraft's types and runtime, tools for all folders |
 
-mod batch;
+pub(crate) mod batch;
 mod blocking;
 mod disk;
+pub(crate) mod election;
 pub mod failpoints;
-#[cfg(fuzzing)]
-pub mod fuzzing;
-mod group;
-mod headroom;
-mod indexing;
 mod lease;
 mod level;
-mod log;
-mod memory;
-mod offline;
-mod outcomes;
-mod proposal;
+pub(crate) mod log;
+pub(crate) mod membership;
 mod released;
 mod runtime;
-mod snapshot;
-mod state_machine;
+pub(crate) mod snapshot;
 mod transport;
 mod types;
 mod watch;
 
 pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
-pub(crate) use blocking::rest;
 #[cfg(test)]
 pub use blocking::set_interleaving;
+pub(crate) use blocking::{blocking_interleaved, blocking_on_new_thread, interleave, pause, rest, run_unpaused};
 pub(crate) use disk::node_file::FILE_NAME as NODE_FILE_NAME;
 pub(crate) use disk::{
     GROUPS_DIRECTORY, JOIN_OR_SALVAGE, LOG_DIRECTORY, SET_ASIDE, create_directory, is_full, named, sync_directory,
 };
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
+pub(crate) use election::LeaderSighting;
 pub use failpoints as halts;
-#[cfg(test)]
-pub(crate) use group::TROUBLE_BYTES_MAX;
-pub use group::{
-    ChangeError, Confirmation, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads,
-    ReplicaSeed, Staleness, Timers, TransferError, Waiting, Watch,
-};
-pub(crate) use group::{
-    Founding, Late, LeaderSighting, Leaderships, MetaGroup, MetaReplica, MetaState, Replica, answer_read_index,
-    leader_transfer, retention,
-};
-pub(crate) use group::{IndexFailure, IndexFigures};
-pub(crate) use headroom::{Claims, Figures};
-pub(crate) use indexing::IndexId;
-pub(crate) use lease::{Acks, Walls};
+pub(crate) use lease::{Acks, DISK_WAIT_MAX, LeaseCell, Progress, Walls, lease_of};
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
 pub(crate) use level::{newer_format, version_in_magic};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
-pub(crate) use log::{History, Room, Suspect, WRITTEN_AGAIN_MAX, retire_replica};
+pub(crate) use log::{History, Room, Suspect, WRITTEN_AGAIN_MAX, WriteTrace, retire_replica};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
-pub use memory::MemoryAccounts;
-pub(crate) use memory::Report;
-pub(crate) use offline::{GroupCopy, RecoveryEnd, Salvage, SalvageError, salvage_directories};
-pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
-pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
-pub(crate) use proposal::{FollowFence, Reach, WriteTrace};
+pub use membership::{ChangeError, MembershipStatus};
 pub use released::*;
 pub use snapshot::{SnapshotFile, SnapshotTurns};
-pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
-pub(crate) use state_machine::{FollowOp, FollowSource, ObserverCell, ResumePoint};
-#[cfg(test)]
-pub use state_machine::{Witnessed, set_probe};
+pub(crate) use transport::ChannelLoad;
+#[cfg(fuzzing)]
+pub use transport::fuzzing::messages as fuzz_messages;
 pub use transport::{
     ASK_BYTES_MAX, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelSender, GroupNetwork, PUBLISHED_BYTES_MAX,
     PeerNetwork, PeerState, RaftPort, Receiver, Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
 };
-pub(crate) use transport::{Ask, inquire, lease_objection};
+pub(crate) use transport::{Ask, MESSAGE_BYTES_MAX, inquire, lease_objection};
 #[cfg(test)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};
 pub(crate) use types::LeaderId;
 #[cfg(test)]
-pub use types::tests::log_id_at;
+pub use types::tests::{log_id_at, membership as stored_membership};
 pub use types::{Batch, Completion, Entry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};

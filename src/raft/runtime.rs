@@ -31,7 +31,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        crate::task::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -1,4 +1,4 @@
-//! openraft's type parameters as Kvorum sets them. openraft appears in `raft/` alone.
+//! openraft's type parameters as Kvorum sets them.
 
 use std::fmt;
 
@@ -37,7 +37,8 @@ impl fmt::Display for Member {
     }
 }
 
-/// Called once with openraft's result for a proposal. Replies do not travel through it (see `raft/group/proposer.rs`).
+/// Called once with openraft's result for a proposal. Replies do not travel through it (see
+/// `group/proposer/append.rs`).
 pub struct Completion<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Completion<T> {

@@ -9,10 +9,11 @@
 //! A node counts as back only after it has stayed connected for a while. A node in a crash loop never does, so its
 //! absences add up, less half of the time for which it is connected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::{Absence, MetaOp, NodeId, Topology};
+use crate::collections::SortedMap;
 
 /// How many notes are logged before an absence reaches the time limit. Each note is an entry of the meta group.
 const NOTES: u32 = 8;
@@ -30,10 +31,10 @@ pub struct Watch {
     limit_ms: u64,
     /// The counts of nodes that are absent or have only just reconnected. Kept only while this node leads the meta
     /// group.
-    away: BTreeMap<NodeId, Count>,
+    away: SortedMap<NodeId, Count>,
     /// Nodes that have reconnected, each with the note that it had at the time (if any) and the milliseconds for which
     /// it has stayed connected.
-    seen: BTreeMap<NodeId, (Option<Absence>, u64)>,
+    seen: SortedMap<NodeId, (Option<Absence>, u64)>,
 }
 
 #[derive(Debug)]
@@ -47,7 +48,7 @@ struct Count {
 impl Watch {
     pub fn new(limit: Duration) -> Self {
         let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-        Self { limit_ms, away: BTreeMap::new(), seen: BTreeMap::new() }
+        Self { limit_ms, away: SortedMap::new(), seen: SortedMap::new() }
     }
 
     /// Updates the counts, and returns the ops that the meta leader should propose. `passed` is the time since the

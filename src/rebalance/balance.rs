@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::replication::{Replication, SlotLoad};
@@ -66,7 +67,7 @@ pub struct Balance {
     /// When a batch was last found not to have arrived completely. `failures` counts such batches in a row.
     failed_at: Option<Instant>,
     failures: u32,
-    short: BTreeMap<GroupId, Shortage>,
+    short: SortedMap<GroupId, Shortage>,
 }
 
 /// A group's current or recent shortage of disk space.
@@ -137,7 +138,7 @@ impl Balance {
             rests: Rests::new(),
             failed_at: None,
             failures: 0,
-            short: BTreeMap::new(),
+            short: SortedMap::new(),
         }
     }
 
@@ -155,7 +156,7 @@ impl Balance {
 
     /// Whether the staying members have been the same for `QUIET_AFTER`. Call this every round.
     pub fn is_quiet(&mut self, topology: &Topology) -> bool {
-        let nodes: BTreeSet<NodeId> = topology.staying().collect();
+        let nodes: BTreeSet<NodeId> = topology.staying().collect_tree();
         if nodes != self.nodes {
             (self.nodes, self.nodes_since, self.skewed) = (nodes, Instant::now(), true);
             self.rests.note_other_members();
@@ -207,7 +208,7 @@ impl Balance {
     /// (`note_even`) does not end that wait.
     pub fn short(&self) -> BTreeMap<GroupId, DiskSpace> {
         let left_alone = self.short.iter().filter(|(_, known)| known.told.elapsed() < known.rest);
-        left_alone.map(|(group, known)| (*group, known.space)).collect()
+        left_alone.map(|(group, known)| (*group, known.space)).collect_tree()
     }
 
     /// Records that no slot is moving. If a batch has just ended, this starts the rest that follows it. Call this

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use crate::clock::{Timestamp, until_tick};
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
-use crate::raft::{ChangeError, Group, Heir, MembershipStatus, halts};
+use crate::collections::SortedMap;
+use crate::group::{Group, Heir};
+use crate::raft::{ChangeError, MembershipStatus, halts};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
 use crate::replication::{AwaitedSnapshot, Replication};
@@ -67,7 +69,7 @@ struct LedMeta {
 struct Wish {
     /// The proposed voters, each with whether it is connected. Any difference restarts the wait: when an awaited voter
     /// disconnects, the answers that the others gave in the meantime are stale.
-    voters: BTreeMap<ReplicaId, bool>,
+    voters: SortedMap<ReplicaId, bool>,
     since: Option<Instant>,
 }
 
@@ -94,9 +96,9 @@ impl Wish {
 
 /// Runs the driver until the task is aborted.
 pub async fn drive(replication: Arc<Replication>) {
-    let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
+    let mut led: SortedMap<GroupId, Led> = SortedMap::new();
     let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
-    let mut contested = BTreeMap::new();
+    let mut contested = SortedMap::new();
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         end_elections(&replication, &mut contested).await;
@@ -135,12 +137,13 @@ pub async fn drive(replication: Arc<Replication>) {
 ///
 /// § A candidate may announce its election and then fail before any voter hears of it. The old leader carries on, but
 /// other nodes send it no clients until they hear of a leader with a later term. A hand-over produces such a leader.
-async fn end_elections(replication: &Replication, contested: &mut BTreeMap<GroupId, Instant>) {
+async fn end_elections(replication: &Replication, contested: &mut SortedMap<GroupId, Instant>) {
     let (hints, groups) = (replication.routes.hints(), replication.replicas.led_groups());
     let led = groups.iter().map(|group| group.id()).chain(replication.meta.leads().then_some(GroupId::META));
     let since = |group| (group, contested.get(&group).copied().unwrap_or_else(Instant::now));
     *contested = led.filter(|group| !hints.is_current(*group)).map(since).collect();
-    let Some((id, _)) = contested.extract_if(.., |_, since| since.elapsed() > ELECTION_WAIT_MAX).next() else { return };
+    let Some((&id, _)) = contested.iter().find(|(_, since)| since.elapsed() > ELECTION_WAIT_MAX) else { return };
+    contested.remove(&id);
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
         Some(group) => hand_over(replication, group, |_| true).await,

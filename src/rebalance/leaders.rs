@@ -4,12 +4,13 @@
 //! The events are only informational. A new meta leader assumes that every group is led by its preferred node, so it
 //! reports the exceptions again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, Hints, MetaOp, NodeId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 
 /// How long the leaders must be stable before changes are reported. When a node dies or returns, several groups change
 /// leader in quick succession, and they are reported together.
@@ -17,11 +18,11 @@ const QUIET: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Leaders {
-    seen: BTreeMap<GroupId, Option<NodeId>>,
+    seen: SortedMap<GroupId, Option<NodeId>>,
     preferred: Vec<Option<NodeId>>,
     changed: Option<Instant>,
     /// The leader last reported for each group. A group without an entry is assumed to be led by its preferred node.
-    told: BTreeMap<GroupId, Option<NodeId>>,
+    told: SortedMap<GroupId, Option<NodeId>>,
 }
 
 impl Leaders {
@@ -50,7 +51,7 @@ impl Leaders {
             }
             topology.node(leader.node).map(|_| (*group, Some(leader.node)))
         };
-        let seen: BTreeMap<GroupId, Option<NodeId>> = topology.groups().keys().filter_map(leader).collect();
+        let seen: SortedMap<GroupId, Option<NodeId>> = topology.groups().keys().filter_map(leader).collect();
         // A change of preferred leader also restarts the wait, so that the group is not reported as led by the wrong
         // node before it has had time to hand over.
         let preferred: Vec<_> = topology.groups().keys().map(|group| topology.preferred_node(*group)).collect();
@@ -66,7 +67,8 @@ impl Leaders {
         let (first, node) = news.next()?;
         let prefers = |group: &GroupId| topology.preferred_node(*group) == *node;
         let same = news.filter(|(group, other)| *other == node && prefers(group) == prefers(first));
-        let groups: BTreeSet<GroupId> = std::iter::once(first).chain(same.map(|(group, _)| group)).copied().collect();
+        let groups: BTreeSet<GroupId> =
+            std::iter::once(first).chain(same.map(|(group, _)| group)).copied().collect_tree();
         Some(match *node {
             Some(node) => MetaOp::Led { epoch: topology.epoch(), node, groups },
             None => MetaOp::Leaderless { epoch: topology.epoch(), groups },

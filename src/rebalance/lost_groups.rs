@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
+use crate::collections::CollectTree;
 use crate::config::Storage;
 use crate::rebalance::quorum_loss::Survey;
 use crate::replication::{Failure, Replication};
@@ -30,7 +31,7 @@ pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGr
     let topology = replication.replicas.newest_topology();
     let (led, reports) = tokio::join!(replication.reports.led_everywhere(), replication.members.survey_replicas());
     let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !replication.peers.has_any_link(*node);
-    let dead = topology.nodes().keys().copied().filter(is_dead).collect();
+    let dead = topology.nodes().keys().copied().filter(is_dead).collect_tree();
     let is_lost =
         |group: &GroupId| Survey::new(&topology, &topology.groups()[group], &reports).without(&dead).has_lost_quorum();
     let (lost, undecided) = topology.groups_in_use().filter(|group| !led.contains_key(group)).partition(is_lost);
@@ -41,13 +42,12 @@ pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGr
 pub(crate) async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
     let LostGroups { lost, dead, .. } = find_lost_groups(replication).await?;
     if let Some(group) = groups.difference(&lost).next() {
-        return Err(Failure::Refused(format!(
+        return Err(Failure(format!(
             "group {group} is not among those that have lost their quorum; nothing was changed"
         )));
     }
-    let unknown = |reason| {
-        Failure::Unknown(format!("the meta group did not confirm the reset, so it may or may not happen ({reason})"))
-    };
+    let unknown =
+        |reason| Failure(format!("the meta group did not confirm the reset, so it may or may not happen ({reason})"));
     replication.meta.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
 }
 
@@ -56,19 +56,16 @@ async fn check_resettable(replication: &Replication) -> Result<(), Failure> {
                                and import them into a new cluster";
     let topology = replication.replicas.newest_topology();
     if topology.storage() == Storage::Memory {
-        return Err(Failure::Refused(
+        return Err(Failure(
             "groups in memory are reset automatically, once their dead nodes are restarted or removed with \
                     `kvorum cluster remove-node --force`"
                 .to_owned(),
         ));
     }
     if topology.level() < DISK_RESET_LEVEL {
-        return Err(Failure::Refused(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL })));
+        return Err(Failure(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL })));
     }
-    let no_quorum = |_| {
-        Failure::Later(format!(
-            "this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"
-        ))
-    };
+    let no_quorum =
+        |_| Failure(format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"));
     replication.settings.check_meta_quorum().await.map_err(no_quorum)
 }

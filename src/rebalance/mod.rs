@@ -12,6 +12,7 @@
 mod absence;
 mod balance;
 mod driver;
+mod exports;
 mod leaders;
 mod lost_groups;
 mod moves;

@@ -1,4 +1,4 @@
-//! Carries out slot moves. `raft/state_machine/slots.rs` describes the protocol and why it is safe. This runs on every
+//! Carries out slot moves. `group/state_machine/slots.rs` describes the protocol and why it is safe. This runs on every
 //! node and acts for the groups that the node leads, so wherever the leaders are, a move has one driver at its source
 //! and one that cleans up at its target.
 //!
@@ -16,12 +16,14 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
+use crate::group::{Attempt, Group, Held, MoveOp, NoLeader, Outcome};
 use crate::planted::{self, Bug};
-use crate::raft::{Attempt, Group, Held, MoveOp, NoLeader, Outcome, halts};
+use crate::raft::halts;
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
 use crate::replication::{CallMoveError, Failure, Replication, STEP_WAIT_MAX};
 use crate::slot::Slot;
+use crate::task::Spawn;
 
 /// How long a driver waits for a change before it looks again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -69,7 +71,7 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
                 let (replication, attempts, freezing) = (replication.clone(), attempts.clone(), freezing.clone());
                 let driver =
                     Driver { replication, group: group.clone(), bytes_per_second, frozen_max, attempts, freezing };
-                tasks.spawn(async move { (id, work, driver.carry_out(work, &slot_move).await) });
+                tasks.start(async move { (id, work, driver.carry_out(work, &slot_move).await) });
             }
         }
     }

@@ -24,6 +24,7 @@ use crate::clock::Timestamp;
 use crate::cluster::{
     DiskSpace, Draining, GroupCount, GroupId, GroupInfo, MetaOp, MoveEnd, NodeId, ReplicaId, Topology, apply_meta,
 };
+use crate::collections::{CollectTree, SortedMap};
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN, Unable, next_slots};
 
 /// Limits the steps of a displayed plan, so that the request stays fast. No plan that a person reads is this long.
@@ -130,7 +131,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
             full: now.full.clone(),
             tight: now.tight.clone(),
             short: now.short.clone(),
-            settled: topology.groups().keys().copied().collect(),
+            settled: topology.groups().keys().copied().collect_tree(),
             moving: BTreeSet::new(),
             voters: BTreeMap::new(),
             weights: now.weights.clone(),
@@ -197,8 +198,8 @@ impl Situation<'_> {
     }
 
     /// The number and total weight of the replicas that the topology assigns to each node.
-    fn load(&self) -> BTreeMap<NodeId, (usize, u64)> {
-        let mut load: BTreeMap<NodeId, (usize, u64)> = BTreeMap::new();
+    fn load(&self) -> SortedMap<NodeId, (usize, u64)> {
+        let mut load: SortedMap<NodeId, (usize, u64)> = SortedMap::new();
         for (group, info) in self.topology.groups() {
             for home in info.replicas.values() {
                 let (count, weight) = load.entry(*home).or_default();
@@ -215,7 +216,7 @@ impl Situation<'_> {
 
     /// The number of groups that prefer each fit node as their leader.
     fn leads(&self) -> BTreeMap<NodeId, usize> {
-        let mut leads: BTreeMap<NodeId, usize> = self.fit_nodes().map(|node| (node, 0)).collect();
+        let mut leads: BTreeMap<NodeId, usize> = self.fit_nodes().map(|node| (node, 0)).collect_tree();
         for info in self.topology.groups().values() {
             if let Some(count) = leads.get_mut(&info.replicas[&info.preferred]) {
                 *count += 1;
@@ -239,7 +240,7 @@ impl Situation<'_> {
     /// Picks a fit node that has no replica of this group. It prefers the zone with the fewest of the group's replicas,
     /// then the successor of `from`, then the node with the fewest replicas.
     fn new_home(&self, info: &GroupInfo, from: Option<NodeId>) -> Option<NodeId> {
-        let homes: BTreeSet<NodeId> = info.homes().collect();
+        let homes: BTreeSet<NodeId> = info.homes().collect_tree();
         let free = self.fit_nodes().filter(|node| !homes.contains(node));
         let successor = from.and_then(|from| self.topology.draining(from)).and_then(|draining| draining.successor);
         let load = self.load();

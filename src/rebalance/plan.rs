@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{NodeId, ReplicaId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::MembershipStatus;
 
 /// A learner at most this many entries behind the leader is ready to become a voter.
@@ -56,7 +57,7 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
         let is_newest = status.members.last_key_value().is_none_or(|(newest, _)| replica > newest);
         return if is_newest { Step::AddLearner(*replica, *node) } else { Step::Wait };
     }
-    let voters: BTreeSet<ReplicaId> = desired.voters.keys().copied().collect();
+    let voters: BTreeSet<ReplicaId> = desired.voters.keys().copied().collect_tree();
     if status.voters != voters || status.joint {
         let caught_up = |replica: &&ReplicaId| {
             let matched = status.matched.get(replica).copied();
@@ -70,8 +71,9 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
             && 2 * voters.iter().filter(here).count() > voters.len();
         return if is_safe { Step::ChangeVoters(voters) } else { Step::Wait };
     }
-    let known: BTreeSet<ReplicaId> = wanted.map(|(replica, _)| *replica).collect();
-    let gone: BTreeSet<ReplicaId> = status.members.keys().filter(|replica| !known.contains(replica)).copied().collect();
+    let known: BTreeSet<ReplicaId> = wanted.map(|(replica, _)| *replica).collect_tree();
+    let gone: BTreeSet<ReplicaId> =
+        status.members.keys().filter(|replica| !known.contains(replica)).copied().collect_tree();
     if gone.is_empty() { Step::Done } else { Step::RemoveLearners(gone) }
 }
 
@@ -85,7 +87,7 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
 ///
 /// A replica that stays connected but unresponsive is never promoted. If it is a voter already, the change stops
 /// waiting for it after `ANSWER_WAIT_MAX`.
-pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
+pub fn have_answered(voters: &SortedMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
     let is_late = wished > ANSWER_WAIT_MAX;
     let within = if is_late { ANSWER_AGE_MAX } else { wished };
     let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= within);
@@ -96,7 +98,7 @@ pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStat
 
 /// Members that have never answered this leader, each with the time at which the leader first noticed.
 #[derive(Debug, Default)]
-pub struct Unheard(BTreeMap<ReplicaId, Instant>);
+pub struct Unheard(SortedMap<ReplicaId, Instant>);
 
 impl Unheard {
     /// Returns `connected` without the nodes whose member has not answered for `SILENCE_MAX` (a hung disk, say).
@@ -112,7 +114,7 @@ impl Unheard {
         self.0 = unheard.map(|replica| (*replica, self.0.get(replica).copied().unwrap_or(now))).collect();
         let silence = |replica| status.heard.get(replica).copied().unwrap_or_else(|| now - self.0[replica]);
         let silent = status.members.iter().filter(|(replica, _)| silence(*replica) > SILENCE_MAX);
-        connected - &silent.map(|(_, node)| *node).collect()
+        connected - &silent.map(|(_, node)| *node).collect_tree()
     }
 }
 

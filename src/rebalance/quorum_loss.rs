@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{GroupInfo, NodeId, ReplicaId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::LogId;
 use crate::replication::ReplicaReport;
 
@@ -14,7 +15,7 @@ use crate::replication::ReplicaReport;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survey {
     pub info: GroupInfo,
-    running: BTreeMap<ReplicaId, Log>,
+    running: SortedMap<ReplicaId, Log>,
     /// Replicas that did not report, except those on nodes that an operator has written off.
     silent: BTreeSet<ReplicaId>,
 }
@@ -27,12 +28,12 @@ struct Log {
 
 impl Survey {
     pub fn new(topology: &Topology, info: &GroupInfo, reports: &BTreeMap<ReplicaId, ReplicaReport>) -> Self {
-        let mut survey = Self { info: info.clone(), running: BTreeMap::new(), silent: BTreeSet::new() };
+        let mut survey = Self { info: info.clone(), running: SortedMap::new(), silent: BTreeSet::new() };
         for (replica, home) in info.replicas.iter().chain(&info.departing) {
             let log = match reports.get(replica) {
                 // A founding replica with an empty log may still initialize the group.
                 Some(ReplicaReport::Running { last: None, .. }) if info.founding.contains_key(replica) => {
-                    Log { last: None, voters: vec![info.founding.keys().copied().collect()] }
+                    Log { last: None, voters: vec![info.founding.keys().copied().collect_tree()] }
                 }
                 Some(ReplicaReport::Running { last, voters }) => Log { last: *last, voters: voters.clone() },
                 None if !topology.is_written_off(*home) => {
@@ -75,7 +76,8 @@ impl Survey {
         self.silent.is_empty() && self.running.is_empty()
     }
 
-    /// Raft's rule: a voter wins with the votes of replicas whose logs are no newer than its own.
+    /// Raft's rule: a voter wins with the votes of replicas whose logs are no newer than its own. § A replica that
+    /// lacks its keys reports no voters, and so never wins.
     fn may_win(&self, candidate: ReplicaId, own: &Log) -> bool {
         let may_grant = |voter: &&ReplicaId| {
             self.silent.contains(voter) || self.running.get(voter).is_some_and(|log| log.last <= own.last)
@@ -156,6 +158,8 @@ mod tests {
         check("two restarted, one silent", &[2, 3], &[(7, 0, &[]), (8, 0, &[])], true);
         check("the second after the refill", &[2, 3], &[(4, 9, SECOND), (7, 9, SECOND), (8, 0, &[])], false);
         check("the second during the change", &[2, 3], &[(4, 9, JOINT), (7, 9, JOINT), (8, 0, &[])], true);
+        check("one lacks its keys and votes", &[2], &[(4, 9, FIRST), (6, 8, &[]), (7, 0, &[])], false);
+        check("both survivors lack their keys", &[2], &[(4, 9, &[]), (6, 8, &[]), (7, 0, &[])], true);
         check("the survivor may have finished it", &[2, 3], &[(7, 9, JOINT), (8, 0, &[])], false);
     }
 

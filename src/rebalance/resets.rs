@@ -6,7 +6,6 @@
 //! (`quorum_loss.rs`), and any lease that the others hold has run out. So the old and the new group never serve a slot
 //! at the same time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{GroupId, MetaOp, Topology};
+use crate::collections::SortedMap;
 use crate::config::Storage;
 use crate::raft::promise;
 use crate::rebalance::quorum_loss::{Survey, new_homes};
@@ -28,9 +28,9 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Default)]
 struct Watch {
     /// The previous survey of each group that appeared to have lost its quorum.
-    suspects: BTreeMap<GroupId, Survey>,
+    suspects: SortedMap<GroupId, Survey>,
     /// Since when each fenced group is known to be unable to form a quorum.
-    denied: BTreeMap<GroupId, Instant>,
+    denied: SortedMap<GroupId, Instant>,
 }
 
 /// Runs until aborted. `election_timeout` is this node's maximum election timeout.
@@ -91,7 +91,7 @@ impl Watch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{ReplicaId, fixture_memory_topology};
+    use crate::cluster::fixture_memory_topology;
     use crate::replication::ReplicaReport;
 
     #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ mod tests {
         let mut watch = Watch::default();
         for (stopped, may_reset) in [(1, false), (1, false), (2, false), (2, true)] {
             let reports = info.replicas.keys().take(stopped).map(|replica| (*replica, ReplicaReport::Stopped));
-            let reports: BTreeMap<ReplicaId, _> = reports.collect();
+            let reports = reports.collect();
             assert_eq!(watch.may_reset(group, &Survey::new(&topology, info, &reports), lease_wait), may_reset);
             tokio::time::advance(lease_wait).await;
         }

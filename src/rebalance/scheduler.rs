@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
+use crate::collections::CollectTree;
+use crate::group::ProposeError;
 use crate::planted::{self, Bug};
-use crate::raft::{ProposeError, halts};
+use crate::raft::halts;
 use crate::rebalance::absence::Watch;
 use crate::rebalance::balance::{Balance, Batches, LOOK_INTERVAL};
 use crate::rebalance::leaders::Leaders;
@@ -93,9 +95,13 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     if !waits_for_moves(&topology, &unable) {
         balance.note_moves_over(&topology);
     }
-    let next = next_placement(&now);
+    let mut next = next_placement(&now);
     if balance.rests.is_resting() && !next.as_ref().is_some_and(|op| now.cannot_wait(op)) {
         return true;
+    }
+    if let Some(MetaOp::MakeGroup { epoch, .. }) = next {
+        let Ok(rules) = replication.members.rules_across_slots().await else { return true };
+        next = rules.map(|why| MetaOp::KeepOneGroup { epoch, why }).or(next);
     }
     if let Some(op) = &next {
         propose(replication, op).await;
@@ -152,29 +158,29 @@ pub fn situation<'a>(
     let (settled, moving): (Vec<_>, Vec<_>) = answered
         .map(|(group, info, led)| (*group, info.departing.is_empty() && led.members.iter().eq(info.replicas.keys())))
         .partition(|(_, settled)| *settled);
-    let ids = |groups: Vec<(GroupId, bool)>| groups.into_iter().map(|(group, _)| group).collect();
+    let ids = |groups: Vec<(GroupId, bool)>| groups.into_iter().map(|(group, _)| group).collect_tree();
     Situation {
         topology,
-        absent: nodes().filter(|node| !connected.contains(node)).collect(),
-        full: nodes().filter(|node| is_full(*node)).collect(),
-        tight: nodes().filter(|node| is_tight(*node)).collect(),
+        absent: nodes().filter(|node| !connected.contains(node)).collect_tree(),
+        full: nodes().filter(|node| is_full(*node)).collect_tree(),
+        tight: nodes().filter(|node| is_tight(*node)).collect_tree(),
         short: short_groups(led),
-        voters: led.iter().map(|(group, led)| (*group, led.voters.clone())).collect(),
+        voters: led.iter().map(|(group, led)| (*group, led.voters.clone())).collect_tree(),
         settled: ids(settled),
         moving: ids(moving),
-        weights: led.iter().filter_map(|(group, led)| Some((*group, led.keys?))).collect(),
+        weights: led.iter().filter_map(|(group, led)| Some((*group, led.keys?))).collect_tree(),
         quiet: true,
     }
 }
 
 /// Groups for which no leader with a quorum has answered.
 fn silent_groups(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> BTreeSet<GroupId> {
-    topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect()
+    topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect_tree()
 }
 
 /// Groups whose leaders report a shortage of disk space.
 fn short_groups(led: &BTreeMap<GroupId, LedGroup>) -> BTreeMap<GroupId, DiskSpace> {
-    led.iter().map(|(group, led)| (*group, led.space)).filter(|(_, space)| *space != DiskSpace::Enough).collect()
+    led.iter().map(|(group, led)| (*group, led.space)).filter(|(_, space)| *space != DiskSpace::Enough).collect_tree()
 }
 
 /// A `Departed` op for each departing replica whose group has committed a membership without it.

@@ -1,16 +1,20 @@
 //! Sends one slot to the leader of its target group. The first pass sends all the data, later passes send what has
 //! changed, and the last pass runs after the slot is frozen.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MoveId, MoveState};
-use crate::keyspace::{BucketExport, Delta, Encoded};
-use crate::raft::{Attempt, Group, Held, MoveOp, checksum_of, halts};
+use crate::group::{Attempt, Group, Held, MoveOp, checksum_of};
+use crate::keyspace::{Delta, Encoded};
+use crate::ledger::{Ledger, Patience};
+use crate::raft::halts;
+use crate::rebalance::exports::Exports;
 use crate::replication::{CallMoveError, MoveAnswer, PART_BYTES, Replication, STEP_WAIT_MAX};
-use crate::slot::{KeySlot, Slot};
+use crate::slot::Slot;
 
 /// A page fits in one message, unless a single key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
@@ -30,6 +34,10 @@ const FROZEN_CALLS: u32 = 4;
 /// If sending the slot took less than this, its access marks are not sent again. The marks only have a resolution of
 /// seconds.
 const MARKS_AGE_MS_MAX: i64 = 250;
+/// Writers may come to wait for the exports of a slot that is larger than this part of the working room.
+const LARGE_SLOT_PART: u64 = 16;
+/// From this feature level on, the first step tells the target the slot's size.
+const SIZE_LEVEL: u16 = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendingError {
@@ -45,12 +53,16 @@ pub enum SendingError {
     Deposed,
     #[error("it took too long")]
     Late,
+    #[error("writes to the slot need the memory that its move holds")]
+    NoMemory,
+    #[error("{0}")]
+    RulesAcrossSlots(String),
 }
 
 impl SendingError {
     /// Whether an immediate retry would fail in the same way. Such an error counts as a failed try of the move.
     pub fn is_final(&self) -> bool {
-        matches!(self, Self::Call(CallMoveError::RefusedForGood { .. }))
+        matches!(self, Self::Call(CallMoveError::RefusedForGood { .. }) | Self::NoMemory | Self::RulesAcrossSlots(_))
     }
 }
 
@@ -65,11 +77,7 @@ pub struct Sending<'a> {
     pages: u64,
     checksum: u32,
     page: Vec<u8>,
-    /// For each bucket, the export that the target already has.
-    sent: Vec<(KeySlot, Option<BucketExport>)>,
-    /// The deltas of the pass over the frozen slot. They hold the last references to overwritten data, and are kept so
-    /// that clients do not wait while that data is freed.
-    last_deltas: Vec<Delta>,
+    exports: Arc<Exports>,
     /// The number of keys already reported to `Group::note_moved`.
     told: u64,
     /// The target's access marks are at least as recent as this time.
@@ -79,6 +87,8 @@ pub struct Sending<'a> {
     bytes_per_second: u64,
     /// The factor by which later passes may exceed the rate limit.
     haste: u32,
+    /// When the node last had room for its writers.
+    relieved: Instant,
 }
 
 impl<'a> Sending<'a> {
@@ -101,19 +111,26 @@ impl<'a> Sending<'a> {
             pages: 0,
             checksum: 0,
             page: Vec::new(),
-            sent: slot.key_slots().map(|key_slot| (key_slot, None)).collect(),
-            last_deltas: Vec::new(),
+            exports: Exports::new(slot, group.keyspace(), replication.replicas.ledger()),
             told: 0,
             marked: group.time().clock,
             pace: Pace::Limited,
             bytes_per_second,
             haste: 1,
+            relieved: Instant::now(),
         }
     }
 
     pub async fn begin(&mut self) -> Result<(), SendingError> {
+        // § A rule may have been made between the scheduler's check and the second group.
+        if let Some(rules) = self.group.rules_across_slots().await {
+            return Err(SendingError::RulesAcrossSlots(rules));
+        }
         let (id, attempt, stamp) = (self.id, self.attempt, self.group.time().clock);
-        let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, &[]).await?;
+        let size = self.group.keyspace().slot_size(self.slot).1.to_le_bytes();
+        let size = if self.replication.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
+        let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
+        self.relieved = Instant::now();
         self.check_staged(&answer)
     }
 
@@ -174,7 +191,7 @@ impl<'a> Sending<'a> {
     /// § A replica that has lost its leadership may install a snapshot, and an export could see it half done: a bucket
     /// with its final position but only some of its keys. No snapshot is installed while the leadership that began the
     /// attempt lasts.
-    pub fn check(&self) -> Result<(), SendingError> {
+    pub fn check(&mut self) -> Result<(), SendingError> {
         if self.group.leadership() != Some((self.attempt.term, self.attempt.replica)) {
             return Err(SendingError::Deposed);
         }
@@ -182,36 +199,53 @@ impl<'a> Sending<'a> {
         if topology.slot_move(self.id).is_none_or(|kept| kept.state != MoveState::Started) {
             return Err(SendingError::Over(self.id));
         }
-        Ok(())
+        // § The exports keep replaced values alive until the next pass, so progress gives the writers no room.
+        let (ledger, now) = (self.replication.replicas.ledger(), Instant::now());
+        if !ledger.balance().is_spent() || self.burdened_ledger().is_none() {
+            self.relieved = now;
+        }
+        let is_abandoned = ledger.abandons(now - self.relieved, Patience::Step);
+        self.exports.with(|_| (!is_abandoned).then_some(())).ok_or(SendingError::NoMemory)
+    }
+
+    /// The node's ledger, if writers can make this slot's exports take much of the working room.
+    fn burdened_ledger(&self) -> Option<&'a Ledger> {
+        let (ledger, (_, bytes)) = (self.replication.replicas.ledger(), self.group.keyspace().slot_size(self.slot));
+        let is_written = self.pace == Pace::Limited && self.pages > 0;
+        (is_written && bytes > ledger.working_bytes() / LARGE_SLOT_PART).then_some(ledger)
     }
 
     /// Sends what has changed since the previous pass, and returns its size in bytes. If the slot is frozen, the last
     /// page is left unsent in `page`.
     async fn pass(&mut self, used_since: Option<Timestamp>) -> Result<usize, SendingError> {
         let mut bytes = 0;
-        for bucket in 0..self.sent.len() {
-            let (key_slot, older) = (self.sent[bucket].0, self.sent[bucket].1.take());
+        for (bucket, key_slot) in self.slot.key_slots().enumerate() {
             let newer = self.group.keyspace().export(key_slot);
-            if used_since.is_none() && older.as_ref().is_some_and(|older| older.position() == newer.position()) {
-                self.sent[bucket].1 = older;
-                continue;
-            }
-            let keys = newer.key_count() as u64;
-            let fresh = if older.is_none() { keys } else { 0 };
-            let mut delta = Delta::new(older, newer).with_marks(used_since);
+            let begun = self.exports.with(|held| {
+                let older = &mut held.sent[bucket];
+                if used_since.is_none() && older.as_ref().is_some_and(|older| older.position() == newer.position()) {
+                    return Some(None);
+                }
+                let fresh = if older.is_none() { newer.key_count() as u64 } else { 0 };
+                held.deltas.push(Delta::new(older.take(), newer).with_marks(used_since));
+                Some(Some(fresh))
+            });
+            let Some(fresh) = begun.ok_or(SendingError::NoMemory)? else { continue };
             loop {
                 let before = self.page.len();
-                let encoded = delta.encode_into(&mut self.page, PAGE_BYTES_MAX);
+                let encoded =
+                    self.exports.with(|held| Some(held.deltas.last_mut()?.encode_into(&mut self.page, PAGE_BYTES_MAX)));
                 bytes += self.page.len() - before;
-                match encoded {
+                match encoded.ok_or(SendingError::NoMemory)? {
                     Encoded::All => break,
                     Encoded::Full => self.send_page().await?,
                     Encoded::Paused => tokio::task::yield_now().await,
                 }
             }
-            match self.pace {
-                Pace::Limited => self.sent[bucket].1 = Some(delta.into_newer()),
-                Pace::Frozen { .. } => self.last_deltas.push(delta),
+            if self.pace == Pace::Limited {
+                // The older export is freed outside the lock.
+                let newer = self.exports.with(|held| held.deltas.pop()).ok_or(SendingError::NoMemory)?.into_newer();
+                self.exports.with(|held| held.sent[bucket].replace(newer));
             }
             self.told += fresh;
             self.group.note_moved(fresh, 0);
@@ -219,6 +253,7 @@ impl<'a> Sending<'a> {
         if self.pace == Pace::Limited && !self.page.is_empty() {
             self.send_page().await?;
         }
+        self.exports.end_pass();
         self.check()?;
         Ok(bytes)
     }
@@ -231,7 +266,11 @@ impl<'a> Sending<'a> {
         halts::before("stage", self.group.id().0).await;
         let step = MoveOp::Stage { id: self.id, attempt: self.attempt, number: self.pages };
         (self.pages, self.checksum) = (self.pages + 1, checksum_of(self.checksum, &page));
-        let answer = self.call(&step, &page).await?;
+        let (ledger, call) = (self.burdened_ledger(), self.call(&step, &page));
+        let answer = match ledger {
+            Some(ledger) => ledger.unless_stalled(Patience::Step, call).await.ok_or(SendingError::NoMemory)??,
+            None => call.await?,
+        };
         self.check_staged(&answer)?;
         self.group.note_moved(0, page.len() as u64);
         Ok(())
@@ -240,6 +279,8 @@ impl<'a> Sending<'a> {
     async fn wait_for_turn(&mut self) -> Result<(), SendingError> {
         let takes = Duration::from_secs_f64(self.page.len() as f64 / self.bytes_per_second as f64);
         match self.haste {
+            // The rate limit must not keep writers waiting for the exports' memory.
+            _ if self.burdened_ledger().is_some_and(|ledger| ledger.balance().is_low()) => (),
             1 => tokio::time::sleep_until(self.group.sending_turn(takes)).await,
             // A hastened slot bypasses the group's queue. Behind the pages of other slots it could not catch up with
             // its clients' writes.
@@ -251,7 +292,7 @@ impl<'a> Sending<'a> {
 
     /// Sends a step to the target, and retries on failure. Retrying after a lost answer is safe, because a step that
     /// was already logged has no effect. For a frozen slot, the retries go on until `finish` times out.
-    async fn call(&self, step: &MoveOp, page: &[u8]) -> Result<MoveAnswer, SendingError> {
+    async fn call(&mut self, step: &MoveOp, page: &[u8]) -> Result<MoveAnswer, SendingError> {
         let (wait_max, tried_max) = match self.pace {
             Pace::Limited => (STEP_WAIT_MAX, LEADERLESS_MAX),
             Pace::Frozen { call_max } => (call_max, Duration::MAX),

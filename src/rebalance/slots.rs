@@ -12,7 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
+use crate::cluster::{DISSOLVED, DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// A rebalance starts when a group's weight differs from its share by more than this fraction.
@@ -119,7 +120,7 @@ impl Unable {
     fn weaker_than(&self, group: GroupId, topology: &Topology) -> BTreeSet<GroupId> {
         let own = topology.group(group).map_or(0, |info| self.copies(info));
         let weaker = topology.groups().iter().filter(|(_, info)| self.copies(info) < own.min(info.replicas.len()));
-        weaker.map(|(group, _)| *group).collect()
+        weaker.map(|(group, _)| *group).collect_tree()
     }
 
     fn space_of(&self, group: GroupId) -> DiskSpace {
@@ -163,9 +164,9 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     let emptied = leaving.iter().find(|group| has_slots(group) && unable.gives(**group));
     let (why, to, slots) = if let Some(group) = emptied {
         let why = match topology.group_count() {
-            GroupCount::Auto => format!("there are fewer nodes than groups, and group {group} is to be dissolved"),
+            GroupCount::Auto => format!("there are fewer nodes than groups, and group {group} is to be {DISSOLVED}"),
             GroupCount::Fixed(count) => {
-                format!("the number of groups is set to {count}, and group {group} is to be dissolved")
+                format!("the number of groups is set to {count}, and group {group} is to be {DISSOLVED}")
             }
         };
         plan.leave_out(unable, unable.weaker_than(*group, topology));
@@ -174,7 +175,7 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     } else if !unable.delays_evenness(topology) && topology.moves().all(|(_, moved)| unable.holds_up(moved)) {
         // A group that an operator is emptying gets no slots while the operator's moves are blocked.
         let by_hand = topology.moves().filter(|(_, moved)| moved.is_open() && moved.by_hand);
-        plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect());
+        plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect_tree());
         plan.leave_out_overloaded();
         plan.even_out(tolerance, batch)?
     } else {
@@ -188,7 +189,7 @@ struct Plan<'a> {
     weights: &'a SlotWeights,
     slots: BTreeMap<GroupId, BTreeSet<Slot>>,
     /// The weight of each group that takes part in balancing.
-    loads: BTreeMap<GroupId, f64>,
+    loads: SortedMap<GroupId, f64>,
     /// Groups that take no slots, but give away what exceeds their share.
     closed: BTreeSet<GroupId>,
     /// The total weight that the groups in `loads` should carry. `share` is the target for each of them.
@@ -200,7 +201,7 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     fn new(topology: &'a Topology, weights: &'a SlotWeights, leaving: &BTreeSet<GroupId>) -> Self {
         let mut slots: BTreeMap<GroupId, BTreeSet<Slot>> =
-            topology.groups().keys().map(|group| (*group, BTreeSet::new())).collect();
+            topology.groups().keys().map(|group| (*group, BTreeSet::new())).collect_tree();
         for slot in Slot::all() {
             slots.entry(topology.group_of(slot)).or_default().insert(slot);
         }
@@ -211,7 +212,7 @@ impl<'a> Plan<'a> {
         let fills = |group: &GroupId| stays(group) && !topology.is_emptied_by_hand(*group);
         let no_other = !slots.keys().any(fills);
         let staying = slots.iter().filter(|(group, _)| fills(group) || no_other && stays(group));
-        let loads: BTreeMap<GroupId, f64> = staying.map(|(group, slots)| (*group, load(slots))).collect();
+        let loads: SortedMap<GroupId, f64> = staying.map(|(group, slots)| (*group, load(slots))).collect();
         let share = 1.0 / loads.len() as f64;
         Self { weights, slots, loads, closed: BTreeSet::new(), shared: 1.0, share, topology }
     }
@@ -220,7 +221,7 @@ impl<'a> Plan<'a> {
     /// `closed` or short of disk space, if it has less than its share. The other groups share the remaining weight.
     fn leave_out(&mut self, unable: &Unable, mut closed: BTreeSet<GroupId>) {
         closed.extend(unable.short.keys());
-        let (giving, keeping): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        let (giving, keeping): (SortedMap<_, _>, SortedMap<_, _>) =
             std::mem::take(&mut self.loads).into_iter().partition(|(group, _)| unable.gives(*group));
         (self.loads, self.closed, self.shared) = (giving, closed, 1.0 - keeping.values().sum::<f64>());
         self.share_out();
@@ -281,7 +282,7 @@ impl<'a> Plan<'a> {
     fn nearest(&self, slots: impl Iterator<Item = Slot> + Clone, to: GroupId) -> Option<Slot> {
         slots.clone().find(|slot| distance(*slot, &self.slots[&to]) == Some(1)).or_else(|| {
             let growing = self.loads.iter().filter(|(group, load)| **group != to && **load < self.share);
-            let theirs: BTreeSet<Slot> = growing.flat_map(|(group, _)| &self.slots[group]).copied().collect();
+            let theirs: BTreeSet<Slot> = growing.flat_map(|(group, _)| &self.slots[group]).copied().collect_tree();
             slots.max_by_key(|slot| distance(*slot, &theirs))
         })
     }

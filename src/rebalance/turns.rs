@@ -1,12 +1,13 @@
 //! Chooses which step of which move a group's leader takes next. Pure; `moves.rs` performs the steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, Move, MoveEnd, MoveId, MoveState, Topology};
-use crate::raft::Held;
+use crate::collections::SortedMap;
+use crate::group::Held;
 use crate::slot::Slot;
 
 /// How many slots a group sends concurrently. Sending a slot mostly means waiting for its steps to commit.
@@ -50,13 +51,13 @@ pub struct View<'a> {
 pub struct Turns {
     busy: BTreeSet<(GroupId, Work)>,
     /// The move that each group most recently started sending. Moves are sent round-robin, starting after this one.
-    last: BTreeMap<GroupId, MoveId>,
+    last: SortedMap<GroupId, MoveId>,
     /// When each retry of a failed move was first seen. Its delay counts from then.
-    seen: BTreeMap<MoveId, Instant>,
+    seen: SortedMap<MoveId, Instant>,
     /// When each group last refused a slot for lack of disk space.
-    refused: BTreeMap<GroupId, Instant>,
+    refused: SortedMap<GroupId, Instant>,
     /// Since when each group has had outcomes that it has not reported to the meta group.
-    untold: BTreeMap<GroupId, Instant>,
+    untold: SortedMap<GroupId, Instant>,
 }
 
 impl Turns {

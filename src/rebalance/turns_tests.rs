@@ -1,5 +1,7 @@
 //! Tests of the order of a move's steps: which work comes first, and that no work starves the rest.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::cluster::{MOVE_TRIES_MAX, MetaOp, fixture_topology};
 

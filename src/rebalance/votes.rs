@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::cluster::{META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
+use crate::collections::CollectTree;
 use crate::raft::MembershipStatus;
 use crate::rebalance::plan::Desired;
 
@@ -23,7 +24,7 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
 
     let (mut voters, others): (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) =
         members.keys().partition(|replica| members[*replica].1 == MetaRole::Voter);
-    let present: BTreeSet<ReplicaId> = members.keys().copied().filter(votes).collect();
+    let present: BTreeSet<ReplicaId> = members.keys().copied().filter(votes).collect_tree();
     let mut spare: Vec<ReplicaId> = others.into_iter().filter(|other| is_there(other) && stays(other)).collect();
     let mut away: Vec<ReplicaId> = voters.iter().copied().filter(|it| !is_there(it) && voters != present).collect();
     away.sort_by_key(votes);

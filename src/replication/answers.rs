@@ -7,9 +7,11 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::raft::{Ask, answer_read_index};
+use crate::group::answer_read_index;
+use crate::raft::Ask;
 use crate::replication::parts::Replication;
 use crate::replication::peers::Question;
+use crate::task::Spawn;
 
 /// Limit on the questions that are answered concurrently. Further ones are dropped, and their senders retry.
 const ANSWERED_AT_ONCE: usize = 64;
@@ -42,7 +44,7 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
         while answering.try_join_next().is_some() {}
         if answering.len() < count_max {
             let replication = replication.clone();
-            answering.spawn(async move { question.reply.send(&answer(&replication, kind, &question.body).await) });
+            answering.start(async move { question.reply.send(&answer(&replication, kind, &question.body).await) });
         }
     }
 }
@@ -57,10 +59,12 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::RolledBack => encode(&replication.members.hear_of_rollback(body)),
         Ask::Acknowledged => encode(&replication.members.acknowledged(body)),
         Ask::HasKey => encode(&Ok::<_, String>(replication.peers.key_state().key().is_some())),
+        Ask::RulesAcrossSlots => encode(&replication.members.rules_across_slots_here().await),
         Ask::Survey => encode(&replication.members.replica_reports()),
         Ask::Config => encode(&replication.settings.answer_config(body).await),
-        Ask::Memory => encode(&replication.replicas.memory()),
-        Ask::Headroom => encode(&replication.reports.answer_headroom(body)),
+        Ask::Memory => encode(&replication.reports.own_memory()),
+        Ask::Condition => encode(&replication.reports.own_condition()),
+        Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*replication.replicas.space().history_seconds.lock()),
         Ask::LedGroups => replication.reports.encoded_led_groups().await,
         Ask::Move => replication.moves.answer_move(body).await,

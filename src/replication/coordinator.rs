@@ -5,7 +5,7 @@
 mod leaders;
 mod log_release;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,15 +21,15 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::clock::until_tick;
 use crate::cluster::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::config::ConfigTable;
+use crate::group::{Founding, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
 use crate::keyspace::HashSecret;
-use crate::raft::{
-    Founding, JOIN_ANEW, LeaderSighting, MetaReplica, NodeFile, Replica, ReplicaSeed, Transport, blocking, is_full,
-    leader_transfer, retention, retire_replica,
-};
+use crate::raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, is_full, retire_replica};
 use crate::replication::parts::{Replication, ServerBasis};
 use crate::replication::peers::{Contact, set_peers};
 use crate::replication::replicas::Basis;
+use crate::task::{self, Spawn};
 use crate::tls::Tls;
 
 /// Hints are sent at every change, and also at this interval for peers that missed one.
@@ -67,24 +67,24 @@ pub struct Coordinator {
     replication: Arc<Replication>,
     meta: MetaReplica,
     plan: Option<FoundingPlan>,
-    replicas: BTreeMap<GroupId, (ReplicaId, Replica)>,
+    replicas: SortedMap<GroupId, (ReplicaId, Replica)>,
     hints: Hints,
     leads: BTreeSet<GroupId>,
     /// Peers whose connection was lost recently, and when.
-    lost: BTreeMap<NodeId, Instant>,
+    lost: SortedMap<NodeId, Instant>,
     /// Nodes that have long been disconnected from this node, and that no connected peer reaches either.
     gone: BTreeSet<NodeId>,
     /// The leaderless groups for which a warning has been logged.
     leaderless_told: BTreeSet<GroupId>,
     /// Peers that were recently removed from the cluster, and when.
-    parting: BTreeMap<NodeId, Instant>,
+    parting: SortedMap<NodeId, Instant>,
     start: StartRest,
     /// Groups whose replica is still starting. Starts run concurrently, so one slow snapshot does not delay the rest.
     starting: BTreeSet<GroupId>,
     /// Groups whose local replica was stopped during this process's life, and when.
-    stopped: BTreeMap<GroupId, Instant>,
+    stopped: SortedMap<GroupId, Instant>,
     /// Sightings from replicas that this task has not yet registered as started.
-    early: BTreeMap<GroupId, LeaderSighting>,
+    early: SortedMap<GroupId, LeaderSighting>,
     proposals: JoinSet<()>,
     log_checked: Instant,
     /// The newest topology could not be written to a full disk, and must be tried again.
@@ -110,7 +110,7 @@ const STARTING_MAX: usize = 64;
 
 fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
     let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == MetaRole::Voter);
-    Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect() }
+    Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect_tree() }
 }
 
 fn no_longer_member() -> io::Error {
@@ -144,17 +144,17 @@ impl Coordinator {
             replication,
             meta,
             plan,
-            replicas: BTreeMap::new(),
+            replicas: SortedMap::new(),
             hints: Hints::default(),
             leads: BTreeSet::new(),
-            lost: BTreeMap::new(),
+            lost: SortedMap::new(),
             gone: BTreeSet::new(),
             leaderless_told: BTreeSet::new(),
-            parting: BTreeMap::new(),
+            parting: SortedMap::new(),
             start,
             starting: BTreeSet::new(),
-            stopped: BTreeMap::new(),
-            early: BTreeMap::new(),
+            stopped: SortedMap::new(),
+            early: SortedMap::new(),
             proposals: JoinSet::new(),
             log_checked: Instant::now(),
             untaken: false,
@@ -239,7 +239,7 @@ impl Coordinator {
             && self.replication.meta.leads()
         {
             let (replication, op) = (self.replication.clone(), MetaOp::Found(Box::new(plan.clone())));
-            self.proposals.spawn(async move {
+            self.proposals.start(async move {
                 if let Err(error) = replication.meta.propose(&op).await {
                     tracing::info!(%error, "the founding plan is not in the meta log yet");
                 }
@@ -252,12 +252,13 @@ impl Coordinator {
     /// while this node was down.
     fn forget_removed(&mut self) {
         let topology = self.replication.replicas.topology();
-        let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.replicas.node()).collect();
+        let mut kept: BTreeSet<(GroupId, ReplicaId)> =
+            topology.replicas_on(self.replication.replicas.node()).collect_tree();
         kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
         kept.insert((GroupId::META, self.meta.group.state.replica));
         let seed = &self.start.seed;
         for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
-            self.proposals.spawn(async move {
+            self.proposals.start(async move {
                 let removed = directory.clone();
                 // A failure is retried at the next topology change or start.
                 if let Err(error) = blocking(move || retire_replica(&removed)).await.flatten() {
@@ -381,7 +382,7 @@ impl Coordinator {
             replica.stop().await;
             self.stopped.insert(group, Instant::now());
             // Freeing millions of keys takes a while, so do it on a blocking thread.
-            self.proposals.spawn(blocking(move || drop(stopped)).map(drop));
+            self.proposals.start(blocking(move || drop(stopped)).map(drop));
         }
         self.forget_removed();
     }
@@ -393,12 +394,17 @@ impl Coordinator {
         let is_stopped = |group: &GroupId| {
             topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
         };
-        self.replication.members.note_stopped(topology.groups().keys().copied().filter(is_stopped).collect());
+        self.replication.members.note_stopped(topology.groups().keys().copied().filter(is_stopped).collect_tree());
+        let mut new = Vec::new();
         for (group, replica) in self.replication.members.runnable_replicas(&topology) {
             if self.replicas.contains_key(&group) || !self.starting.insert(group) {
                 continue;
             }
             let Some(info) = topology.group(group) else { continue };
+            self.start.seed.memory.catch_up.expect_start(group);
+            new.push((group, replica, info));
+        }
+        for (group, replica, info) in new {
             let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
             let runtime = self.start.runtimes[group.0 as usize % self.start.runtimes.len()].clone();
             let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
@@ -407,7 +413,7 @@ impl Coordinator {
             seed.started = self.stopped.remove(&group).unwrap_or(seed.started);
             let secret = HashSecret(topology.hash_secret());
             let target = runtime.clone();
-            runtime.spawn(async move {
+            task::spawn_on(&runtime, async move {
                 let result = Replica::start(&seed, &target, group, replica, secret, founding).await;
                 // The coordinator is gone only when the node stops.
                 let _ = started.send((group, replica, result)).await;
@@ -424,7 +430,7 @@ impl Coordinator {
                 let preferred =
                     self.replication.replicas.topology().group(group).is_some_and(|info| info.preferred == id);
                 if preferred && handle.state().found_term > 0 {
-                    self.proposals.spawn(leader_transfer::stand_first(handle, self.start.seed.timers));
+                    self.proposals.start(leader_transfer::stand_first(handle, self.start.seed.timers));
                 }
                 self.replicas.insert(group, (id, replica));
                 self.publish_groups();

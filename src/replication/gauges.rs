@@ -1,13 +1,19 @@
 //! The cluster's health as metrics. Sampling asks no other node, so it also works on a node that is cut off.
 
-use crate::cluster::{GroupId, LinkState, MoveState};
+use crate::cluster::{Fullness, GroupId, LinkState, MoveState};
+use crate::group::Group;
 use crate::metrics::NodeMetrics;
-use crate::raft::Group;
 use crate::replication::parts::Replication;
 
 pub(crate) fn sample_metrics(replication: &Replication, metrics: &NodeMetrics) {
     let (topology, reachable) = (replication.replicas.topology(), replication.peers.reachable());
     metrics.ready.set(u8::from(replication.readiness.cluster_readiness().is_ok()));
+    let condition = replication.reports.own_condition();
+    metrics.cluster_split.set(u8::from(condition.split_from.is_some()));
+    metrics.memory_awaited.set(u8::from(condition.needed_limit_bytes.is_some()));
+    metrics.memory_full.set(u8::from(condition.fullness == Fullness::Full));
+    metrics.memory_nearly_full.set(u8::from(condition.fullness >= Fullness::NearlyFull));
+    metrics.search_suspended.set(u8::from(condition.has_suspended_index));
     metrics.nodes.set(topology.nodes().len() as f64);
     metrics.proxies.set(topology.proxies().len() as f64);
     let unreachable = topology.nodes().keys().filter(|node| !reachable.contains(node));

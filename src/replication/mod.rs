@@ -35,8 +35,8 @@
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
-//! | `reports/headroom_polls` | a timer, a claim | measures this node's memory, and asks the peers for theirs |
-//! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints |
+//! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints, and gets credit |
+//! | `reports/splits` | a timer | looks for other clusters at the listed addresses |
 //! | `members/addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
 //! | `members/ended_groups` | a timer | stops the replicas of groups that were reset while this node was cut off |
 //! | `members/membership_discovery` | a timer | learns of changes made in this node's absence |

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::config::Storage;
-use crate::raft::{MetaGroup, ReplicaSeed};
+use crate::group::{MetaGroup, ReplicaSeed};
 use crate::replication::members::{Members, Recovery};
 use crate::replication::meta::Meta;
 use crate::replication::moves::Moves;

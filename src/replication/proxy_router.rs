@@ -2,7 +2,7 @@
 //!
 //! § A proxy sends no news itself, so its clock, disk and feature level enter no decision of a server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 use std::time::Duration;
@@ -12,8 +12,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::cluster::{Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::config::ConfigTable;
-use crate::raft::{MetaState, Transport, check_level};
+use crate::group::MetaState;
+use crate::raft::{Transport, check_level};
 use crate::replication::failure::Failure;
 use crate::replication::parts::Replication;
 use crate::replication::peers::{Contact, set_peers};
@@ -43,7 +45,7 @@ pub(crate) struct ProxyRouter {
     replication: Arc<Replication>,
     hints: Hints,
     /// The epoch of each connected server's topology.
-    epochs: watch::Sender<BTreeMap<NodeId, Epoch>>,
+    epochs: watch::Sender<SortedMap<NodeId, Epoch>>,
     leader_behind_since: Option<Instant>,
     news: mpsc::Receiver<(NodeId, Bytes)>,
     connections: mpsc::Receiver<(NodeId, bool)>,
@@ -106,7 +108,7 @@ impl ProxyRouter {
 
     fn take_topology(&mut self) -> Result<(), Failure> {
         let (replication, topology) = (&self.replication, self.replication.replicas.newest_topology());
-        check_level(topology.level()).map_err(Failure::Refused)?;
+        check_level(topology.level()).map_err(Failure)?;
         replication.replicas.raise_level(topology.level());
         set_peers(replication.peers.transport(), &topology);
         for peer in replication.peers.states().iter().filter(|peer| topology.node(peer.node).is_none()) {
@@ -142,7 +144,11 @@ impl ProxyRouter {
     fn forget_unlinked(&self) {
         let linked = self.replication.peers.reachable();
         self.replication.peers.keep_links_of(&linked);
-        self.epochs.send_if_modified(|epochs| epochs.extract_if(.., |server, _| !linked.contains(server)).count() > 0);
+        self.epochs.send_if_modified(|epochs| {
+            let count = epochs.len();
+            epochs.retain(|server, _| linked.contains(server));
+            epochs.len() < count
+        });
     }
 
     fn check_history(&mut self) -> Result<(), Failure> {
@@ -153,7 +159,7 @@ impl ProxyRouter {
             .then(|| self.leader_behind_since.unwrap_or_else(Instant::now));
         match self.leader_behind_since {
             Some(since) if since.elapsed() > BEHIND_MAX => {
-                Err(Failure::Refused("the cluster has gone back to an older state".to_owned()))
+                Err(Failure("the cluster has gone back to an older state".to_owned()))
             }
             Some(_) | None => Ok(()),
         }
@@ -173,7 +179,7 @@ impl ProxyRouter {
             known: &self.hints,
             usable: &usable,
             leads: &BTreeSet::new(),
-            leaderless: all_groups(&topology).filter(|group| !usable.is_current(*group)).collect(),
+            leaderless: all_groups(&topology).filter(|group| !usable.is_current(*group)).collect_tree(),
             lost: BTreeSet::new(),
             leaderships: Arc::default(),
         };
@@ -182,7 +188,7 @@ impl ProxyRouter {
 }
 
 /// Copies the topology whenever a server has a later one. The servers that have it take turns.
-async fn copy_topologies(replication: &Replication, mut epochs: watch::Receiver<BTreeMap<NodeId, Epoch>>) {
+async fn copy_topologies(replication: &Replication, mut epochs: watch::Receiver<SortedMap<NodeId, Epoch>>) {
     for turn in 0.. {
         let known = replication.replicas.newest_topology().epoch();
         let ahead: Vec<NodeId> =

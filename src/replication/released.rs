@@ -17,11 +17,9 @@ use crate::cluster::{
     ReplicaId, StoredUsers, Topology, UserEdits,
 };
 use crate::config::Storage;
+use crate::group::{Group, Heir, MoveOp, Observer, ProposeError};
 use crate::metrics::NodeMetrics;
-use crate::raft::{
-    ChangeError, Channel, Group, Heir, MembershipStatus, MoveOp, NodeLog, Observer, PeerState, ProposeError, Records,
-    Space,
-};
+use crate::raft::{ChangeError, Channel, MembershipStatus, NodeLog, PeerState, Records, Space};
 use crate::replication::gauges::sample_metrics;
 use crate::replication::members::ReplicaReport;
 use crate::replication::moves::{AwaitedSnapshot, CallMoveError, MoveAnswer};
@@ -503,7 +501,8 @@ pub async fn announce_address(replication: Arc<Replication>) {
 }
 
 pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>) {
-    replication.members.clone().find_peers(listed).await;
+    let splits = replication.reports.clone().watch_splits(listed.clone(), crate::cluster::Purpose::FoundOrJoin);
+    tokio::join!(splits, replication.members.clone().find_peers(listed));
 }
 
 pub async fn watch_membership(replication: Arc<Replication>) {

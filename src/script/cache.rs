@@ -56,16 +56,22 @@ impl Cache {
     }
 
     /// If pinned scripts leave no room, SCRIPT LOAD fails and EVAL gets its script back uncached.
-    pub fn insert(&mut self, sha: Sha, script: Arc<Script>, origin: Origin) -> Result<Arc<Script>, ScriptError> {
+    pub fn insert(
+        &mut self,
+        sha: Sha,
+        script: Arc<Script>,
+        origin: Origin,
+        bytes_max: usize,
+    ) -> Result<Arc<Script>, ScriptError> {
         if let Some(cached) = self.get(&sha, origin) {
             return Ok(cached);
         }
         let bytes = cost(&script);
         let is_evictable = origin == Origin::Eval;
-        if self.bytes - self.evictable_bytes + bytes > CACHE_BYTES_MAX {
+        if self.bytes - self.evictable_bytes + bytes > bytes_max {
             return if is_evictable { Ok(script) } else { Err(ScriptError::CacheFull) };
         }
-        while self.bytes + bytes > CACHE_BYTES_MAX || (is_evictable && self.queue.len() >= EVAL_SCRIPTS_MAX) {
+        while self.bytes + bytes > bytes_max || (is_evictable && self.queue.len() >= EVAL_SCRIPTS_MAX) {
             self.evict();
         }
         self.use_count += 1;

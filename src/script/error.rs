@@ -3,7 +3,6 @@
 use thiserror::Error;
 
 use crate::protocol::{Reply, byte_char};
-use crate::script::cache::CACHE_BYTES_MAX;
 use crate::script::compile::{COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
 use crate::script::host::Stop;
 
@@ -11,7 +10,7 @@ use crate::script::host::Stop;
 pub enum ScriptError {
     #[error("ERR Script or library is larger than the limit of {SOURCE_BYTES_MAX} bytes")]
     SourceTooLarge,
-    #[error("OOM The script cache has reached its limit of {CACHE_BYTES_MAX} bytes. SCRIPT FLUSH empties it.")]
+    #[error("OOM The script cache has reached its limit. SCRIPT FLUSH empties it.")]
     CacheFull,
     #[error("ERR Error compiling script (new function): {0}")]
     ScriptSyntax(String),

@@ -35,6 +35,8 @@ pub struct Interpreter {
     sweep_at_count: usize,
     flush_count: u64,
     collected_heap_bytes: usize,
+    /// The heap after the last run.
+    pub idle_bytes: usize,
     lua: Lua,
 }
 
@@ -60,6 +62,7 @@ impl Interpreter {
             libraries: BTreeMap::new(),
             sweep_at_count: SWEEP_COUNT_MIN,
             flush_count: 0,
+            idle_bytes: 0,
             collected_heap_bytes: lua.used_memory(),
             lua,
         })
@@ -86,7 +89,8 @@ impl Interpreter {
         if self.heap_bytes() > self.collected_heap_bytes * 2 + IDLE_GARBAGE_BYTES_MAX {
             self.collect();
         }
-        self.heap_bytes() <= IDLE_HEAP_BYTES_MAX
+        self.idle_bytes = self.heap_bytes();
+        self.idle_bytes <= IDLE_HEAP_BYTES_MAX
     }
 
     pub fn load_script(

@@ -358,6 +358,7 @@ function string.rep(text, count)
     return ""
   elseif times and type(text) == "string" and #text * times > LONG then
     check_heap(#text * times)
+    return counted(native.rep(text, times))
   end
   return counted(rep(text, count))
 end

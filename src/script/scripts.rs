@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use crate::clock::{Boottime, ProcessorLimit};
+use crate::ledger::{Grant, Ledger, Part};
 use crate::protocol::Reply;
-use crate::script::cache::{Cache, Origin};
+use crate::script::cache::{CACHE_BYTES_MAX, Cache, Origin};
 use crate::script::compile::{COMPILE_BYTES_MAX, COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
 use crate::script::error::ScriptError;
 use crate::script::host::{Host, Limits, PollOnly, Stop};
@@ -19,9 +20,17 @@ use crate::script::program::{Library, Program, Script, Sha, sha_of};
 const IDLE_INTERPRETERS_MAX: usize = 16;
 /// A larger heap takes too long to collect or to free on a worker.
 const LIGHT_HEAP_BYTES_MAX: usize = 8 << 20;
+/// The cache and the idle interpreters may each take this part of the node's memory limit. They last, so they count as
+/// overhead and take no grant.
+const LIMIT_PART: u64 = 32;
+/// A run may take this part of the free memory. Its reply, and each command that it sends, may be as large again.
+const FREE_PART: u64 = 3;
+/// § A run gets this much even from a node that has nothing free, so a small script is never refused.
+const ASSURED_BYTES: u64 = 2 << 20;
 
 #[derive(Default)]
 pub struct Scripts {
+    ledger: Arc<Ledger>,
     cache: Mutex<Cache>,
     #[expect(clippy::vec_box, reason = "each run takes an interpreter out and puts it back")]
     idle: Mutex<Vec<Box<Interpreter>>>,
@@ -47,6 +56,29 @@ impl std::fmt::Debug for Scripts {
 }
 
 impl Scripts {
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
+        Self { ledger, ..Self::default() }
+    }
+
+    /// As much as one run may add to its heap now, and at most `bytes_max`.
+    pub(crate) fn grant_heap(&self, bytes_max: usize) -> Grant {
+        let free_bytes = self.ledger.balance().grantable_bytes().max(0).unsigned_abs();
+        let mut grant = Grant::new(&self.ledger, Part::Scripts);
+        if !grant.try_resize((free_bytes / FREE_PART).max(ASSURED_BYTES).min(bytes_max as u64)) {
+            grant.record(ASSURED_BYTES.min(bytes_max as u64));
+        }
+        grant
+    }
+
+    /// The free memory at which [`Self::grant_heap`] grants this much.
+    pub(crate) fn free_bytes_for_heap(bytes: usize) -> u64 {
+        bytes as u64 * FREE_PART
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        (self.ledger.limit_bytes() / LIMIT_PART) as usize
+    }
+
     /// Checks that `source` compiles, and caches it. Quick if it is cached already.
     pub fn load(&self, source: &[u8], origin: Origin) -> Result<Arc<Script>, ScriptError> {
         self.load_unless_flushed(source, origin, None)
@@ -72,14 +104,19 @@ impl Scripts {
             return Ok(script);
         }
         let script = Arc::new(Script::new(source, sha)?);
-        let start = Instant::now();
-        let mut poll = || if start.elapsed() > COMPILE_TIME_MAX { Err(Stop::TimeLimit) } else { Ok(()) };
-        let limits = Limits { memory_bytes: COMPILE_BYTES_MAX };
+        let mut limit = ProcessorLimit::new(COMPILE_TIME_MAX);
+        let mut poll = || if limit.is_reached(Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
+        let grant = self.grant_heap(COMPILE_BYTES_MAX);
+        let limits = Limits { memory_bytes: grant.bytes() as usize };
         match self.with_interpreter(|interpreter| interpreter.load_script(&script, limits, &mut PollOnly(&mut poll))) {
             Ok(()) => {
                 let mut cache = self.cache.lock();
                 let is_flushed = flush_count.is_some_and(|count| count != self.flush_count());
-                if is_flushed { Ok(script) } else { cache.insert(sha, script, origin) }
+                if is_flushed {
+                    Ok(script)
+                } else {
+                    cache.insert(sha, script, origin, self.kept_bytes_max().min(CACHE_BYTES_MAX))
+                }
             }
             Err(ScriptError::Stopped(Stop::TimeLimit)) => Err(ScriptError::CompileTimeout),
             Err(error) => Err(error),
@@ -210,7 +247,8 @@ impl Scripts {
         let outcome = work(&mut interpreter);
         if interpreter.make_reusable() {
             let mut idle = self.idle.lock();
-            if idle.len() < IDLE_INTERPRETERS_MAX {
+            let bytes: usize = idle.iter().chain([&interpreter]).map(|kept| kept.idle_bytes).sum();
+            if idle.len() < IDLE_INTERPRETERS_MAX && bytes <= self.kept_bytes_max() {
                 idle.push(interpreter);
             }
         }

@@ -13,6 +13,7 @@ use crate::script::sandbox::{Context, Exports};
 pub fn export(native: &Exports<'_>) -> mlua::Result<()> {
     native.add("find", find)?;
     native.add("match", match_first)?;
+    native.add("rep", repeat)?;
     native.add("search", search)?;
     native.add("substitute", substitute)
 }
@@ -45,6 +46,14 @@ fn start_argument(lua: &Lua, start: Value, function: &str, length: usize) -> mlu
     let start = if start.is_nil() { 1 } else { integer_argument(lua, start, function, 3)? };
     let distance = usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX);
     Ok(if start < 0 { length.saturating_sub(distance) } else { distance.saturating_sub(1).min(length) })
+}
+
+/// `string.rep` for a long result, whose size the caller has checked. Lua's own builds ever longer parts, and copies
+/// and hashes each of them.
+fn repeat(lua: &Lua, context: &Context, (text, count): (LuaString, f64)) -> mlua::Result<LuaString> {
+    let text = text.as_bytes();
+    context.bridge.check_buffer(text.len().saturating_mul(count as usize))?;
+    lua.create_string(text.repeat(count as usize))
 }
 
 fn find(lua: &Lua, context: &Context, args: (Value, Value, Value, bool)) -> mlua::Result<MultiValue> {

@@ -2,14 +2,26 @@
 
 use bytes::Bytes;
 
+use super::memory::{Allowance, Shortage};
+
 /// One version of one key. The index keeps it, and it must never change: the index reads it again to sort, to confirm
 /// phrases and to find the postings that a removal deletes.
 pub(crate) trait Content: Send + Sync + 'static {
     /// A hash field, or the matches of a JSON path. `None` if there is no such field or no match.
     fn value(&self, identifier: &[u8]) -> Option<FieldValue>;
 
+    /// Like [`Self::value`], and pays for the memory of the result.
+    fn value_within(&self, identifier: &[u8], _memory: &dyn Allowance) -> Result<Option<FieldValue>, Shortage> {
+        Ok(self.value(identifier))
+    }
+
+    /// About the most memory that [`Self::all`] allocates.
+    fn all_bytes(&self) -> usize {
+        0
+    }
+
     /// The value as RETURN and LOAD show it. A JSON string is bare, a boolean is 1 or 0, and the rest is JSON text.
-    fn shown(&self, identifier: &[u8]) -> Option<Bytes>;
+    fn shown(&self, identifier: &[u8], memory: &dyn Allowance) -> Result<Option<Bytes>, Shortage>;
 
     /// A hash's fields, or the single pair of `$` and the JSON document.
     fn all(&self) -> Vec<(Bytes, Bytes)>;

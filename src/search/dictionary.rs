@@ -64,6 +64,11 @@ impl Dictionary {
         trees + self.entry_bytes
     }
 
+    /// How often the document has the term; 0 if never.
+    pub(super) fn frequency(&self, term: &[u8], id: u32) -> u32 {
+        self.postings.get(term).filter(|posting| posting.ids.contains(id)).map_or(0, |posting| posting.frequency(id))
+    }
+
     pub(super) fn insert(&mut self, term: Term, id: u32, frequency: u32) {
         let posting = match self.postings.entry(term) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -121,6 +126,13 @@ impl Dictionary {
         let from_stem = self.stems.range((Term::from(stem), Term::default())..);
         from_stem.take_while(move |(other, _)| **other == *stem).filter_map(|(_, word)| self.get(word))
     }
+}
+
+/// The memory of a term that is new to its dictionary.
+pub(super) fn new_term_bytes(language: Option<Language>, term: &[u8]) -> usize {
+    let stem = stem_entry(language, term);
+    let stem_bytes = tree_bytes::<(Term, Term)>(usize::from(stem.is_some())) - tree_bytes::<(Term, Term)>(0);
+    tree_bytes::<(Term, Posting)>(1) - tree_bytes::<(Term, Posting)>(0) + stem_bytes + term_bytes(term, stem.as_ref())
 }
 
 fn stem_entry(language: Option<Language>, word: &[u8]) -> Option<(Term, Term)> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use roaring::RoaringBitmap;
 
 use super::id_set::bitmap_bytes;
-use super::memory::{heap_bytes, tree_bytes};
+use super::memory::{doubling_bytes, heap_bytes, tree_bytes};
 use super::prepared::TextSize;
 use crate::slot::{KeySlot, Slot, SlotSet};
 
@@ -14,6 +14,8 @@ pub(super) struct Document<C> {
     pub content: C,
     pub text: TextSize,
     pub key_slot: KeySlot,
+    /// See `Prepared::reading_bytes`.
+    pub reading_bytes: u32,
 }
 
 pub(super) struct Documents<C> {
@@ -98,6 +100,11 @@ impl<C> Documents<C> {
         RoaringBitmap::from_sorted_iter(kept).expect("a bitmap iterates in ascending order")
     }
 
+    /// What [`Self::insert`] allocates.
+    pub(super) fn growth_bytes(&self, document: &Document<C>) -> usize {
+        document.bytes() + tree_bytes::<(KeySlot, u32, u32)>(0) + doubling_bytes(&self.places, self.len() + 1)
+    }
+
     /// Adds a document whose key is not in the index, and returns its id.
     pub(super) fn insert(&mut self, document: Document<C>) -> u32 {
         let id = self.vacant.min().unwrap_or_else(|| {
@@ -116,11 +123,16 @@ impl<C> Documents<C> {
     }
 
     /// Gives a document a new version, and returns the old content.
-    pub(super) fn replace(&mut self, id: u32, content: C, text: TextSize) -> C {
+    pub(super) fn replace(&mut self, id: u32, content: C, reading_bytes: u32) -> C {
+        let document = self.places[id as usize].as_mut().expect("the id was just found");
+        document.reading_bytes = reading_bytes;
+        std::mem::replace(&mut document.content, content)
+    }
+
+    pub(super) fn set_text(&mut self, id: u32, text: TextSize) {
         let document = self.places[id as usize].as_mut().expect("the id was just found");
         self.word_count = self.word_count - u64::from(document.text.word_count) + u64::from(text.word_count);
         document.text = text;
-        std::mem::replace(&mut document.content, content)
     }
 
     pub(super) fn remove(&mut self, id: u32) -> C {

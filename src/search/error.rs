@@ -4,6 +4,7 @@
 //! are protocol, and none of them starts with `ERR`.
 
 use super::aggregate::AggregateError;
+use super::memory::Shortage;
 use super::vector::VectorError;
 use crate::protocol::byte_char;
 
@@ -14,6 +15,9 @@ const ECHO_BYTES_MAX: usize = 128;
 pub(crate) enum SearchError {
     #[error("Unknown index name")]
     UnknownIndex,
+    /// Libraries ask FT.INFO whether an index exists. Some look for Redis 8.8's words, and others for the older ones.
+    #[error("SEARCH_INDEX_NOT_FOUND Index not found: {} (Unknown index name)", echo(.0))]
+    IndexNotFound(bytes::Bytes),
     #[error("Index already exists")]
     IndexExists,
     #[error("Timeout limit was reached")]
@@ -23,6 +27,10 @@ pub(crate) enum SearchError {
     /// Never sent to a client: the query is repeated with more room. The number is an estimate.
     #[error("The results need {0} bytes")]
     NeedsRoom(usize),
+    #[error("OOM a node has no memory left for the results of this query; ask for fewer rows or fields")]
+    NoMemory,
+    #[error("OOM index `{}` is suspended for lack of memory; delete keys, raise the limit, or drop it", echo(.0))]
+    Suspended(bytes::Bytes),
     #[error("{0} is not supported")]
     Unsupported(String),
     #[error("Syntax error at offset {offset} near {near}")]
@@ -82,6 +90,12 @@ pub(crate) enum SearchError {
 impl From<VectorError> for SearchError {
     fn from(error: VectorError) -> Self {
         if matches!(error, VectorError::Timeout) { Self::Timeout } else { Self::Vector(error) }
+    }
+}
+
+impl From<Shortage> for SearchError {
+    fn from(_: Shortage) -> Self {
+        Self::NoMemory
     }
 }
 

@@ -9,6 +9,7 @@ use super::content::Content;
 use super::error::SearchError;
 use super::id_set::IdSet;
 use super::index::Index;
+use super::memory::doubling_bytes;
 use super::part::Meter;
 use super::plan::Plan;
 use super::points::Extent;
@@ -103,6 +104,7 @@ impl<C: Content> Evaluation<'_, C> {
                 steps_left -= 1;
                 self.meter.spend(1)?;
                 if among.contains(id) && extent.contains(point) {
+                    self.meter.budget.memory.reserve(doubling_bytes(&ids, ids.len() + 1))?;
                     ids.push(id);
                 }
             }
@@ -121,6 +123,7 @@ impl<C: Content> Evaluation<'_, C> {
         let field = &definition.fields[field];
         let mut ids = RoaringBitmap::new();
         for id in among {
+            self.index.reserve_reading(id, self.meter.budget.memory)?;
             let value = self.index.documents.get(id).content.value(&field.identifier);
             let Some(Entries::Points(points)) = Entries::of(definition, field, value.as_ref()) else { continue };
             self.meter.spend(8 + points.len())?;
@@ -138,6 +141,8 @@ impl<C: Content> Evaluation<'_, C> {
         }
         let range = &self.query.ranges[position];
         let vectors = self.index.vectors(&range.clause);
+        // Any candidate may be a hit, and the list is copied when it grows.
+        self.meter.budget.memory.reserve(2 * size_of::<(u32, f32)>() * vectors.len().min(among.len() as usize))?;
         let hits = vectors.within(
             &range.clause.vector,
             range.radius,

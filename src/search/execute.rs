@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use roaring::RoaringBitmap;
 
-use super::content::Content;
+use super::content::{Content, FieldValue};
 use super::error::{SearchError, check_limit};
 use super::evaluate::Evaluation;
 use super::field::FieldKind;
 use super::index::Index;
+use super::memory::Allowance;
 use super::order::{Order, Rank, SortKey};
 use super::part::{Budget, Meter, PART_BYTES_MAX, Part, ROWS_MAX, Row, SortValue};
 use super::plan::Plan;
@@ -21,6 +22,8 @@ use crate::slot::SlotSet;
 const SPARE_CANDIDATES_MIN: usize = 256;
 /// The expected size of a row before any is loaded.
 const ROW_BYTES_GUESS: usize = 4 * size_of::<Row>();
+/// A neighbour in the heaps of a walk and in the list of hits.
+const NEIGHBOUR_BYTES: usize = 64;
 const PART_BYTES: &str = "bytes in the results of one group";
 
 /// A match that may become a row.
@@ -78,11 +81,16 @@ impl<C: Content> Index<C> {
             ids = ids.iter().take(row_count).collect();
         }
         let needs_scores = request.has_scores || request.order == Order::Score;
+        let candidate_count = (2 * row_count).min(ids.len() as usize);
+        // The list of candidates grows by doubling.
+        budget.memory.spend(2 * candidate_count * size_of::<Candidate<'_>>())?;
         let scores = if needs_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
         part.best_score =
             scores.as_deref().map_or(self.definition.score, |scores| scores.iter().copied().fold(0.0, f64::max));
-        let mut bytes = 0;
-        for candidate in evaluation.best(request.order, &ids, scores.as_deref(), row_count)? {
+        let (best, mut bytes) = (evaluation.best(request.order, &ids, scores.as_deref(), row_count)?, 0);
+        budget.memory.reserve(row_count * size_of::<Row>())?;
+        part.rows.reserve_exact(row_count);
+        for candidate in best {
             part.rows.push(evaluation.row(request, candidate, &mut bytes)?);
             if bytes > room_bytes {
                 return Err(SearchError::NeedsRoom(bytes / part.rows.len() * row_count));
@@ -92,7 +100,12 @@ impl<C: Content> Index<C> {
     }
 
     /// The distinct tags of the documents in `slots`, in ascending order.
-    pub(crate) fn tag_values(&self, field: &[u8], slots: &SlotSet) -> Result<Vec<Bytes>, SearchError> {
+    pub(crate) fn tag_values(
+        &self,
+        field: &[u8],
+        slots: &SlotSet,
+        memory: &dyn Allowance,
+    ) -> Result<Vec<Bytes>, SearchError> {
         let (position, field) = self.definition.field(field).ok_or(SearchError::NoSuchField)?;
         if !matches!(field.kind, FieldKind::Tag { .. }) {
             return Err(SearchError::NotTagField);
@@ -104,6 +117,7 @@ impl<C: Content> Index<C> {
             if is_all_wanted || !posting.ids.within(&wanted).is_empty() {
                 bytes += size_of::<Bytes>() + tag.len();
                 check_limit(bytes, PART_BYTES_MAX, PART_BYTES)?;
+                memory.spend(2 * size_of::<Bytes>() + tag.len())?;
                 tags.push(Bytes::copy_from_slice(tag));
             }
         }
@@ -119,6 +133,8 @@ impl<'a, C: Content> Evaluation<'a, C> {
     fn nearest(&mut self, knn: &Knn, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
         let (clause, is_over) = (&knn.clause, self.meter.budget.is_over);
         let vectors = self.index.vectors(clause);
+        let kept_count = knn.k.max(clause.ef_runtime.unwrap_or(0)).min(vectors.len());
+        self.meter.budget.memory.reserve(kept_count * NEIGHBOUR_BYTES)?;
         let mut hits = if clause.is_exact {
             vectors.nearest_exactly(&clause.vector, knn.k, among, is_over)?
         } else {
@@ -151,7 +167,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
                 id,
                 key: &self.index.documents.get(id).key,
                 score: scores.map_or(self.index.definition.score, |scores| scores[position]),
-                sort_value: self.sort_value(order, id),
+                sort_value: self.sort_value(order, id)?,
                 distance: self.distance(self.query.ranges.len(), id),
             };
             self.meter.spend(2 + candidate.sort_value.bytes() / 64)?;
@@ -159,6 +175,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
                 continue;
             }
             bytes += candidate.sort_value.bytes();
+            self.meter.budget.memory.spend(candidate.sort_value.bytes())?;
             best.push(candidate);
             if best.len() > count + count.max(SPARE_CANDIDATES_MIN) || bytes > 2 * PART_BYTES_MAX {
                 if best.len() > count {
@@ -175,18 +192,24 @@ impl<'a, C: Content> Evaluation<'a, C> {
         Ok(best)
     }
 
-    fn sort_value(&self, order: Order, id: u32) -> SortValue {
+    fn sort_value(&self, order: Order, id: u32) -> Result<SortValue, SearchError> {
         let value = match order {
             Order::By(SortKey::Field(position), _) => {
                 let field = &self.index.definition.fields[position];
-                self.index.documents.get(id).content.value(&field.identifier).map(|value| SortValue::of(field, &value))
+                self.index.reserve_reading(id, self.meter.budget.memory)?;
+                let value = self.index.documents.get(id).content.value(&field.identifier);
+                if let Some(FieldValue::Bytes(text)) = &value {
+                    // Folding its case may copy the text twice.
+                    self.meter.budget.memory.reserve(2 * text.len())?;
+                }
+                value.map(|value| SortValue::of(field, self.index.definition.key_type, &value))
             }
             Order::By(SortKey::Distance(clause), _) => {
                 self.distance(clause, id).map(|distance| SortValue::Number(distance.into()))
             }
             Order::Score | Order::Nearest | Order::Key | Order::Any => None,
         };
-        value.unwrap_or_default()
+        Ok(value.unwrap_or_default())
     }
 
     /// Loads a row, and adds its size to `part_bytes`. The limit is checked after each column, since a request can name
@@ -197,13 +220,14 @@ impl<'a, C: Content> Evaluation<'a, C> {
         let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
         let mut count = |bytes: usize| {
             *part_bytes += bytes;
+            self.meter.budget.memory.spend(bytes)?;
             self.meter.spend(8 + bytes / 64)?;
             check_limit(*part_bytes, PART_BYTES_MAX, PART_BYTES)
         };
         count(row.bytes())?;
         for column in &request.columns {
             let value = match &column.source {
-                Source::Content(identifier) => content.shown(identifier),
+                Source::Content(identifier) => content.shown(identifier, self.meter.budget.memory)?,
                 Source::Distance(clause) => self.distance(*clause, id).map(|distance| distance_text(distance).into()),
                 Source::Key => Some(row.key.clone()),
             };
@@ -212,6 +236,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
             row.fields.extend(field);
         }
         let column_count = row.fields.len();
+        self.meter.budget.memory.reserve(if request.loads_all { content.all_bytes() } else { 0 })?;
         for field in if request.loads_all { content.all() } else { Vec::new() } {
             if row.fields[..column_count].iter().all(|(name, _)| *name != field.0) {
                 count(Row::field_bytes(&field))?;

@@ -35,7 +35,7 @@ pub(crate) enum FieldKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flag {
     CaseSensitive,
-    /// Any field can be sorted by. A sortable one is compared in lower case, unless it is also `Unnormalized`.
+    /// Any field can be sorted by. This flag only matters to [`Field::sorts_in_lower_case`].
     Sortable,
     Unnormalized,
     NoStem,
@@ -123,6 +123,13 @@ impl Field {
 
     pub(super) fn is_stemmed(&self) -> bool {
         matches!(self.kind, FieldKind::Text { .. }) && !self.has(Flag::NoStem)
+    }
+
+    /// In Redis, UNF is implied for JSON documents, numbers and case-sensitive tags.
+    pub(super) fn sorts_in_lower_case(&self, key_type: KeyType) -> bool {
+        let implies_unnormalized =
+            key_type == KeyType::Json || self.kind == FieldKind::Numeric || self.has(Flag::CaseSensitive);
+        self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !implies_unnormalized
     }
 
     pub(super) fn flag_names(&self) -> impl Iterator<Item = &'static str> {

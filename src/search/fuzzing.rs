@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Budget, Content, Definition, FieldValue, Index, Prepared, Request};
+use super::{Allowance, Budget, Content, Definition, FieldValue, Index, Prepared, Request, Shortage};
 use crate::protocol::{Protocol, Reply};
 use crate::slot::SlotSet;
 
@@ -33,15 +33,15 @@ impl Content for Fields {
         self.0.iter().find(|(name, _)| name == identifier).map(|(_, value)| value.clone())
     }
 
-    fn shown(&self, identifier: &[u8]) -> Option<Bytes> {
-        self.value(identifier).map(|value| match value {
+    fn shown(&self, identifier: &[u8], _: &dyn Allowance) -> Result<Option<Bytes>, Shortage> {
+        Ok(self.value(identifier).map(|value| match value {
             FieldValue::Bytes(bytes) => bytes,
             FieldValue::Json(matches) => format!("{matches:?}").into(),
-        })
+        }))
     }
 
     fn all(&self) -> Vec<(Bytes, Bytes)> {
-        self.0.iter().filter_map(|(name, _)| Some((name.clone(), self.shown(name)?))).collect()
+        self.0.iter().filter_map(|(name, _)| Some((name.clone(), self.shown(name, &super::Unlimited).ok()??))).collect()
     }
 }
 
@@ -62,7 +62,11 @@ pub(crate) fn check_query(input: &[u8]) {
     for (dialect, protocol) in [("1", Protocol::Resp2), ("2", Protocol::Resp3)] {
         let options = ["DIALECT", dialect, "PARAMS", "4", "v", "aa", "x", "2"].map(str::as_bytes);
         let Ok(request) = Request::parse(&definition, &[&words[..1], &options, &words[1..]].concat()) else { continue };
-        let Ok(part) = index.search(&request, &SlotSet::ALL, &Budget { is_over: &|| false }) else { continue };
+        let Ok(part) =
+            index.search(&request, &SlotSet::ALL, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+        else {
+            continue;
+        };
         assert!(part.rows.len() as u64 <= part.total && part.total <= DOCUMENTS.len() as u64);
         assert!(part.rows.iter().all(|row| !row.score.is_nan()));
         request.reply(&request.merge(vec![part]), &mut Reply::new(protocol));

@@ -49,6 +49,13 @@ impl IdSet {
         }
     }
 
+    pub(super) fn contains(&self, id: u32) -> bool {
+        match self {
+            Self::Few(ids) => ids.binary_search(&id).is_ok(),
+            Self::Many(many) => many.ids.contains(id),
+        }
+    }
+
     pub(super) fn insert(&mut self, id: u32) {
         match self {
             Self::Few(ids) => {

@@ -11,11 +11,16 @@ use super::dictionary::Dictionary;
 use super::documents::{Document, Documents};
 use super::field::{Field, FieldKind, Flag};
 use super::id_set::IdSet;
-use super::memory::tree_bytes;
+use super::memory::{Allowance, Shortage, tree_bytes};
 use super::part::IndexStats;
-use super::prepared::{Entries, Prepared, PreparedField};
+use super::prepared::{
+    Entries, Prepared, PreparedField, TextSize, for_each_term, strings, term_copies_bytes, visit_terms,
+};
 use super::vector::{VectorIndex, VectorUpkeep};
 use crate::slot::KeySlot;
+
+/// A removal that needs less working memory than this does not ask for it, so that a full node can free memory.
+const UNASKED_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct Index<C> {
     pub(super) definition: Arc<Definition>,
@@ -46,45 +51,78 @@ impl<C: Content> Index<C> {
         Self { definition, documents: Documents::new(), fields, failure_count: 0 }
     }
 
-    /// Adds or replaces a document. It must have been prepared with this index's definition.
+    #[cfg(any(test, fuzzing))]
     pub(crate) fn put(&mut self, prepared: Prepared<C>) {
-        let Prepared { key, content, fields, text } = prepared;
+        self.try_put(prepared, &super::Unlimited).expect("there is no limit");
+    }
+
+    #[cfg(test)]
+    pub(crate) fn remove(&mut self, key: &[u8]) {
+        self.try_remove(key, &super::Unlimited).expect("there is no limit");
+    }
+
+    /// Adds or replaces a document. It must have been prepared with this index's definition.
+    ///
+    /// § After a failure the index has either the key's whole old version, or nothing of the key.
+    pub(crate) fn try_put(&mut self, prepared: Prepared<C>, memory: &dyn Allowance) -> Result<(), Shortage> {
+        let Prepared { key, content, fields, reading_bytes } = prepared;
         let Some(fields) = fields else {
             // § The old version must go too, or a search would return content that the key no longer has.
             self.failure_count += 1;
-            return self.remove(&key);
+            return self.try_remove(&key, memory);
         };
         assert_eq!(fields.len(), self.fields.len(), "the document was prepared for another index");
+        let (mut text, reading_bytes) = (TextSize::default(), u32::try_from(reading_bytes).unwrap_or(u32::MAX));
         let (id, old_content) = match self.documents.find(&key) {
-            Some(id) => (id, Some(self.documents.replace(id, content, text))),
+            Some(id) => {
+                self.reserve_reading(id, memory)?;
+                (id, Some(self.documents.replace(id, content, reading_bytes)))
+            }
             None => {
-                let document = Document { key: key[..].into(), content, text, key_slot: KeySlot::of_key(&key) };
+                let document =
+                    Document { key: key[..].into(), content, text, key_slot: KeySlot::of_key(&key), reading_bytes };
+                memory.spend(self.documents.growth_bytes(&document))?;
                 (self.documents.insert(document), None)
             }
         };
-        for ((field, index), new) in self.definition.fields.iter().zip(&mut self.fields).zip(fields) {
+        // § The loop goes on after a failure, so that no posting of the old version remains.
+        let (definition, mut outcome) = (&*self.definition, Ok(()));
+        for ((field, index), new) in definition.fields.iter().zip(&mut self.fields).zip(fields) {
+            if let (FieldKind::Text { .. }, Entries::Terms(terms)) = (&field.kind, &new.entries) {
+                terms.iter().for_each(|&(_, frequency)| text.add(frequency, frequency));
+            }
             // The vector index replaces a vector by itself, and keeps the graph node of an equal one.
             if let Some(old_content) = old_content.as_ref().filter(|_| !matches!(new.entries, Entries::Vector(_))) {
                 let old_value = old_content.value(&field.identifier);
                 if old_value == new.value {
+                    if let (FieldKind::Text { .. }, Entries::Unlisted) = (&field.kind, &new.entries) {
+                        let strings = strings_of(field, new.value.as_ref());
+                        for_each_term(definition, field, &strings, |word| {
+                            text.add(1, index.terms.frequency(&word, id))
+                        });
+                    }
                     continue;
                 }
-                index.remove(&self.definition, field, id, old_value.as_ref());
+                index.remove(definition, field, id, old_value.as_ref());
             }
-            index.insert(field, id, new);
+            outcome = outcome.and_then(|()| index.insert((definition, field), id, new, &mut text, memory));
         }
+        self.documents.set_text(id, text);
+        outcome.inspect_err(|_| self.remove_id(id))
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) {
-        if let Some(id) = self.documents.find(key) {
-            self.remove_id(id);
-        }
+    /// Fails, and changes nothing, if there is no memory to read a very large value again.
+    pub(crate) fn try_remove(&mut self, key: &[u8], memory: &dyn Allowance) -> Result<(), Shortage> {
+        let Some(id) = self.documents.find(key) else { return Ok(()) };
+        self.reserve_reading(id, memory).map(|()| self.remove_id(id))
     }
 
-    pub(crate) fn remove_key_slot(&mut self, key_slot: KeySlot) {
+    pub(crate) fn remove_key_slot(&mut self, key_slot: KeySlot, memory: &dyn Allowance) -> Result<(), Shortage> {
         for id in self.documents.in_key_slot(key_slot) {
+            self.reserve_reading(id, memory)?;
             self.remove_id(id);
         }
+        Ok(())
     }
 
     /// The index's own memory, without what the contents point to. The cost is independent of the number of documents.
@@ -129,12 +167,25 @@ impl<C: Content> Index<C> {
         }
     }
 
+    /// Asks for the memory to read and split any indexed value of the document.
+    pub(super) fn reserve_reading(&self, id: u32, memory: &dyn Allowance) -> Result<(), Shortage> {
+        let bytes = self.documents.get(id).reading_bytes as usize;
+        if bytes > UNASKED_BYTES_MAX { memory.reserve(bytes) } else { Ok(()) }
+    }
+
     fn remove_id(&mut self, id: u32) {
         let content = self.documents.remove(id);
         for (field, index) in self.definition.fields.iter().zip(&mut self.fields) {
             let value = if index.vectors.is_some() { None } else { content.value(&field.identifier) };
             index.remove(&self.definition, field, id, value.as_ref());
         }
+    }
+}
+
+impl Upkeep {
+    /// See [`VectorUpkeep::pay`].
+    pub(crate) fn pay(&mut self, memory: &dyn Allowance) -> bool {
+        self.step.pay(memory)
     }
 }
 
@@ -156,19 +207,59 @@ impl FieldIndex {
         (size_of::<Self>() + self.terms.bytes() + points + self.missing.bytes()) as u64 + vectors
     }
 
-    fn insert(&mut self, field: &Field, id: u32, prepared: PreparedField) {
-        if prepared.value.is_none() && field.has(Flag::IndexMissing) {
-            self.missing.insert(id);
-        }
+    /// Adds the words of a long text to `text`.
+    fn insert(
+        &mut self,
+        (definition, field): (&Definition, &Field),
+        id: u32,
+        prepared: PreparedField,
+        text: &mut TextSize,
+        memory: &dyn Allowance,
+    ) -> Result<(), Shortage> {
         match prepared.entries {
+            Entries::None if prepared.value.is_none() && field.has(Flag::IndexMissing) => self.missing.insert(id),
             Entries::None => {}
-            Entries::Terms(terms) => terms.into_iter().for_each(|(term, count)| self.terms.insert(term, id, count)),
-            Entries::Points(points) => self.points.extend(points.into_iter().map(|point| (point, id))),
+            Entries::Terms(terms) => {
+                terms.into_iter().try_for_each(|(term, frequency)| self.insert_term(term, id, frequency, memory))?;
+            }
+            Entries::Unlisted => {
+                let strings = strings_of(field, prepared.value.as_ref());
+                // The next term is copied before it is seen, and may be the longest.
+                let copies_bytes = term_copies_bytes(field, &strings);
+                memory.reserve(copies_bytes)?;
+                visit_terms(definition, field, &strings, &mut |term| {
+                    let frequency = self.terms.frequency(&term, id).saturating_add(1).min(field.frequency_max());
+                    if matches!(field.kind, FieldKind::Text { .. }) {
+                        text.add(1, frequency);
+                    }
+                    self.insert_term(term.into(), id, frequency, memory)?;
+                    memory.reserve(copies_bytes)
+                })?;
+            }
+            Entries::Points(points) => {
+                memory.spend(tree_bytes::<(u64, u32)>(points.len()))?;
+                self.points.extend(points.into_iter().map(|point| (point, id)));
+            }
             Entries::Vector(vector) => {
+                let vectors = self.vectors.as_mut().expect("only vector fields have vectors");
+                memory.spend(vectors.growth_bytes(1, id as usize + 1))?;
                 self.missing.remove(id);
-                self.vectors.as_mut().expect("only vector fields have vectors").put(id, vector);
+                vectors.put(id, vector);
             }
         }
+        Ok(())
+    }
+
+    fn insert_term(
+        &mut self,
+        term: Box<[u8]>,
+        id: u32,
+        frequency: u32,
+        memory: &dyn Allowance,
+    ) -> Result<(), Shortage> {
+        let bytes = self.terms.bytes();
+        self.terms.insert(term, id, frequency);
+        memory.spend(self.terms.bytes().saturating_sub(bytes))
     }
 
     fn remove(&mut self, definition: &Definition, field: &Field, id: u32, value: Option<&FieldValue>) {
@@ -178,8 +269,15 @@ impl FieldIndex {
         }
         match Entries::of(definition, field, value) {
             Some(Entries::Terms(terms)) => terms.iter().for_each(|(term, _)| self.terms.remove(term, id)),
+            Some(Entries::Unlisted) => {
+                for_each_term(definition, field, &strings_of(field, value), |term| self.terms.remove(&term, id));
+            }
             Some(Entries::Points(points)) => points.into_iter().for_each(|point| _ = self.points.remove(&(point, id))),
             Some(Entries::None | Entries::Vector(_)) | None => {}
         }
     }
+}
+
+fn strings_of<'a>(field: &Field, value: Option<&'a FieldValue>) -> Vec<&'a [u8]> {
+    value.and_then(|value| strings(field, value)).expect("a value with terms consists of strings")
 }

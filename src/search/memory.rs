@@ -1,4 +1,33 @@
-//! Estimates of heap memory. An index counts towards `maxmemory`, so the estimates err on the high side.
+//! How the engine asks for memory, and its estimates of heap memory, which err on the high side.
+
+/// The memory that one job may take. A small allocation may be counted after it is made, and a large one before.
+pub(crate) trait Allowance {
+    /// Makes sure that `bytes` can be used until the next call, without counting them.
+    fn reserve(&self, bytes: usize) -> Result<(), Shortage>;
+
+    fn spend(&self, bytes: usize) -> Result<(), Shortage>;
+}
+
+pub(crate) struct Unlimited;
+
+/// A request for this many bytes was refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shortage(pub usize);
+
+impl Allowance for Unlimited {
+    fn reserve(&self, _: usize) -> Result<(), Shortage> {
+        Ok(())
+    }
+
+    fn spend(&self, _: usize) -> Result<(), Shortage> {
+        Ok(())
+    }
+}
+
+/// The block that `items` allocates if its length rises to `len`.
+pub(super) fn doubling_bytes<T>(items: &Vec<T>, len: usize) -> usize {
+    if len > items.capacity() { len.max(2 * items.capacity()) * size_of::<T>() } else { 0 }
+}
 
 /// An allocation, rounded up as an allocator's size classes do on average.
 pub(super) const fn heap_bytes(size: usize) -> usize {

@@ -7,6 +7,7 @@
 mod aggregate;
 mod arguments;
 mod content;
+mod cost;
 mod definition;
 mod dictionary;
 mod documents;
@@ -46,6 +47,7 @@ pub(crate) use error::SearchError;
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzzing::check_query;
 pub(crate) use index::Index;
+pub(crate) use memory::{Allowance, Shortage, Unlimited};
 pub(crate) use part::{Budget, IndexStats, Part, Row};
 pub(crate) use prepared::Prepared;
 pub(crate) use request::{Request, RowOptions};

@@ -7,7 +7,8 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::content::FieldValue;
-use super::field::{Field, FieldKind, Flag};
+use super::definition::KeyType;
+use super::field::{Field, FieldKind};
 use super::part::{Part, Row, SortValue};
 use super::prepared::{numbers, strings};
 use super::request::Request;
@@ -72,14 +73,14 @@ impl Row {
 
 impl SortValue {
     /// An array sorts by its first element.
-    pub(super) fn of(field: &Field, value: &FieldValue) -> Self {
+    pub(super) fn of(field: &Field, key_type: KeyType, value: &FieldValue) -> Self {
         if field.kind == FieldKind::Numeric {
             return numbers(value).and_then(|numbers| numbers.first().copied()).map_or(Self::Missing, Self::Number);
         }
         let Some(text) = strings(field, value).and_then(|strings| strings.first().copied()) else {
             return Self::Missing;
         };
-        let is_folded = field.has(Flag::Sortable) && !field.has(Flag::Unnormalized) && !field.has(Flag::CaseSensitive);
+        let is_folded = field.sorts_in_lower_case(key_type);
         Self::Text(if is_folded { fold_case(text).into_owned().into() } else { Bytes::copy_from_slice(text) })
     }
 

@@ -1,4 +1,4 @@
-//! What one group contributes to a search or to FT.INFO, and the time budget of a query.
+//! What one group contributes to a search or to FT.INFO, and the budget of a query.
 
 use std::cell::Cell;
 use std::ops::AddAssign;
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::SearchError;
+use super::memory::Allowance;
 
 /// Limit on the rows of a [`Part`], and on the offset plus the count of LIMIT.
 pub(crate) const ROWS_MAX: usize = 1_000_000;
@@ -65,6 +66,7 @@ pub(crate) struct IndexStats {
 #[derive(Clone, Copy)]
 pub(crate) struct Budget<'a> {
     pub is_over: &'a dyn Fn() -> bool,
+    pub memory: &'a dyn Allowance,
 }
 
 /// Counts a query's steps, and asks the budget after every few thousand.

@@ -14,6 +14,8 @@ use super::query::{Node, Proximity};
 
 /// Limit on the terms that one query's words and tags match in one group's index.
 const EXPANSIONS_MAX: usize = 100_000;
+/// The memory of one such term in a plan, and in the confirmation of a phrase.
+const EXPANSION_BYTES: usize = 320;
 
 pub(super) enum Plan<'a> {
     All,
@@ -159,6 +161,7 @@ impl<'a, C: Content> Planner<'a, C> {
     /// § Redis drops the expansions beyond its limit, which loses matches. Here the query fails.
     fn count_expansion(&mut self) -> Result<(), SearchError> {
         self.expansion_count += 1;
+        self.meter.budget.memory.spend(EXPANSION_BYTES)?;
         check_limit(self.expansion_count, EXPANSIONS_MAX, "words and tags that a query expands to")
     }
 }

@@ -105,6 +105,7 @@ impl<'a> Confirmation<'a> {
         for (&field, by_word) in &self.operands {
             let field = &index.definition.fields[field];
             meter.spend(8 + self.operand_count / 16)?;
+            index.reserve_reading(id, meter.budget.memory)?;
             let Some(value) = index.documents.get(id).content.value(&field.identifier) else { continue };
             for (element, text) in strings(field, &value).unwrap_or_default().into_iter().enumerate() {
                 position += if element == 0 { 1 } else { ELEMENT_GAP - 1 };

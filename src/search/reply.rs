@@ -3,12 +3,24 @@
 use super::definition::Definition;
 use super::field::{Field, FieldKind};
 use super::language::Language;
-use super::part::{IndexStats, Part, Row};
+use super::part::{IndexStats, Part, Row, SortValue};
 use super::request::Request;
 use super::vector::Algorithm;
 use crate::protocol::{Protocol, Reply};
 
 const DISTANCE_DIGITS: i32 = 12;
+const SORT_KEY_DIGITS: i32 = 17;
+const GC_STATS: [&str; 7] = [
+    "bytes_collected",
+    "total_ms_run",
+    "total_cycles",
+    "average_cycle_time_ms",
+    "last_run_time_ms",
+    "gc_numeric_trees_missed",
+    "gc_blocks_denied",
+];
+const CURSOR_STATS: [&str; 4] = ["global_idle", "global_total", "index_capacity", "index_total"];
+const DIALECT_STATS: [&str; 4] = ["dialect_1", "dialect_2", "dialect_3", "dialect_4"];
 
 /// A value in FT.INFO.
 enum Value<'a> {
@@ -51,7 +63,8 @@ impl Request {
     /// Writes the reply of FT.SEARCH.
     pub(crate) fn reply(&self, merged: &Part, reply: &mut Reply) {
         let total = i64::try_from(merged.total).unwrap_or(i64::MAX);
-        let row_length = 1 + usize::from(self.has_scores) + usize::from(self.has_content);
+        let row_length =
+            1 + usize::from(self.has_scores) + usize::from(self.has_sort_keys) + usize::from(self.has_content);
         match reply.protocol() {
             Protocol::Resp2 => {
                 reply.array(1 + row_length * merged.rows.len());
@@ -71,6 +84,16 @@ impl Request {
             label(reply, "score");
             reply.double(row.score);
         }
+        if self.has_sort_keys {
+            label(reply, "sortkey");
+            match &row.sort_value {
+                SortValue::Missing => reply.null(),
+                SortValue::Number(number) => {
+                    reply.bulk(format!("#{}", general_text(*number, SORT_KEY_DIGITS)).as_bytes())
+                }
+                SortValue::Text(text) => reply.bulk(&[b"$", &text[..]].concat()),
+            }
+        }
         if self.has_content {
             label(reply, "extra_attributes");
             reply.map(row.fields.len());
@@ -83,9 +106,13 @@ impl Request {
 }
 
 impl Definition {
-    /// Writes the reply of FT.INFO. `percent_indexed` is a fraction from 0 to 1, as in Redis.
-    pub(crate) fn reply_info(&self, stats: &IndexStats, percent_indexed: f64, reply: &mut Reply) {
+    /// Writes the reply of FT.INFO. `percent_indexed` is a fraction from 0 to 1, as in Redis, and `None` for a
+    /// suspended index. Redis's fields come first, in its order, and those that Kvorum does not measure are 0.
+    pub(crate) fn reply_info(&self, stats: &IndexStats, percent_indexed: Option<f64>, reply: &mut Reply) {
+        let (is_suspended, percent_indexed) = (percent_indexed.is_none(), percent_indexed.unwrap_or(0.0));
         let megabytes = |bytes: u64| Value::Real(bytes as f64 / f64::from(1 << 20));
+        let mean = |sum: u64, count: u64| Value::Real(if count == 0 { 0.0 } else { sum as f64 / count as f64 });
+        let inverted_bytes = stats.bytes.saturating_sub(stats.vector_bytes);
         let mut definition = vec![
             ("key_type", Value::Text(self.key_type.name().as_bytes())),
             ("prefixes", Value::texts(&self.prefixes)),
@@ -100,17 +127,47 @@ impl Definition {
             ("index_definition", Value::Map(definition)),
             ("attributes", Value::List(self.fields.iter().map(|field| field.info(reply.protocol())).collect())),
             ("num_docs", Value::Count(stats.documents)),
+            ("max_doc_id", Value::Count(stats.documents)),
             ("num_terms", Value::Count(stats.terms)),
             ("num_records", Value::Count(stats.records)),
-            ("inverted_sz_mb", megabytes(stats.bytes.saturating_sub(stats.vector_bytes))),
+            ("inverted_sz_mb", megabytes(inverted_bytes)),
             ("vector_index_sz_mb", megabytes(stats.vector_bytes)),
+            ("total_inverted_index_blocks", Value::Count(0)),
+            ("offset_vectors_sz_mb", megabytes(0)),
+            ("doc_table_size_mb", megabytes(0)),
+            ("sortable_values_size_mb", megabytes(0)),
+            ("key_table_size_mb", megabytes(0)),
+            ("tag_overhead_sz_mb", megabytes(0)),
+            ("text_overhead_sz_mb", megabytes(0)),
             ("total_index_memory_sz_mb", megabytes(stats.bytes)),
-            ("unlinked_vectors", Value::Count(stats.unlinked_vectors)),
+            ("geoshapes_sz_mb", megabytes(0)),
+            ("records_per_doc_avg", mean(stats.records, stats.documents)),
+            ("bytes_per_record_avg", mean(inverted_bytes, stats.records)),
+            ("offsets_per_term_avg", Value::Real(0.0)),
+            ("offset_bits_per_record_avg", Value::Real(0.0)),
             ("hash_indexing_failures", Value::Count(stats.failures)),
+            ("total_indexing_time", Value::Real(0.0)),
             ("indexing", Value::Count(u64::from(percent_indexed < 1.0))),
             ("percent_indexed", Value::Real(percent_indexed)),
+            ("number_of_uses", Value::Count(0)),
+            ("cleaning", Value::Count(0)),
+            ("gc_stats", Value::Map(GC_STATS.map(|name| (name, Value::Real(0.0))).into())),
+            ("cursor_stats", Value::Map(CURSOR_STATS.map(|name| (name, Value::Count(0))).into())),
         ];
         info.extend(self.stop_words.as_ref().map(|words| ("stopwords_list", Value::texts(words))));
+        let errors = vec![
+            ("indexing failures", Value::Count(stats.failures)),
+            ("last indexing error", Value::Text(b"N/A")),
+            ("last indexing error key", Value::Text(b"N/A")),
+            ("background indexing status", Value::Text(if is_suspended { b"OOM failure" } else { b"OK" })),
+        ];
+        info.extend([
+            ("dialect_stats", Value::Map(DIALECT_STATS.map(|name| (name, Value::Count(0))).into())),
+            ("Index Errors", Value::Map(errors)),
+            ("field statistics", Value::List(Vec::new())),
+            ("unlinked_vectors", Value::Count(stats.unlinked_vectors)),
+        ]);
+        info.extend(is_suspended.then_some(("suspended", Value::Count(1))));
         Value::Map(info).write(reply);
     }
 }
@@ -180,17 +237,21 @@ impl<'a> Value<'a> {
     }
 }
 
-/// A distance as Redis prints it, which is C's `%.12g`.
+/// A distance as Redis prints it.
 pub(super) fn distance_text(distance: f32) -> String {
-    let distance = f64::from(distance) + 0.0;
-    let scientific = format!("{distance:.*e}", DISTANCE_DIGITS as usize - 1);
+    general_text(f64::from(distance) + 0.0, DISTANCE_DIGITS)
+}
+
+/// C's `%g` with this many significant digits.
+fn general_text(number: f64, precision: i32) -> String {
+    let scientific = format!("{number:.*e}", precision as usize - 1);
     let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
     let exponent: i32 = exponent.parse().expect("an exponent is an integer");
     let trim = |digits: &str| {
         if digits.contains('.') { digits.trim_end_matches('0').trim_end_matches('.') } else { digits }.to_owned()
     };
-    if (-4..DISTANCE_DIGITS).contains(&exponent) {
-        trim(&format!("{distance:.*}", (DISTANCE_DIGITS - 1 - exponent) as usize))
+    if (-4..precision).contains(&exponent) {
+        trim(&format!("{number:.*}", (precision - 1 - exponent) as usize))
     } else {
         format!("{}e{exponent:+03}", trim(mantissa))
     }

@@ -9,18 +9,16 @@ use super::definition::{Definition, KeyType};
 use super::error::{SearchError, check_limit, echo};
 use super::field::{FieldKind, Flag};
 use super::geo::Circle;
-use super::language::Language;
 use super::order::{Direction, Order, SortKey};
 use super::part::ROWS_MAX;
 use super::points::Extent;
-use super::query::{Dialect, Node, Proximity, Query, QueryOptions, numeric_extent};
+use super::query::{Node, Proximity, Query, QueryOptions, numeric_extent};
 use super::scoring::Scorer;
 
 const DEFAULT_PAGE: Range<usize> = 0..10;
-/// Limit on the entries of RETURN, LOAD and INFIELDS, and on the FILTER and GEOFILTER options.
+/// Limit on the entries of RETURN and LOAD, and on the FILTER and GEOFILTER options.
 const LISTED_FIELDS_MAX: usize = 1024;
-/// Limit on the parameters, and on the keys of INKEYS.
-const LISTED_VALUES_MAX: usize = 65_536;
+const IN_KEYS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Request {
@@ -36,6 +34,7 @@ pub(crate) struct Request {
     /// False if the reply has only keys.
     pub(super) has_content: bool,
     pub(super) has_scores: bool,
+    pub(super) has_sort_keys: bool,
     timeout_ms: Option<u64>,
 }
 
@@ -55,12 +54,10 @@ pub(super) enum Source {
 }
 
 /// The search at the start of an aggregate.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub(crate) struct RowOptions<'a> {
     pub query: &'a [u8],
-    pub params: Vec<(&'a [u8], &'a [u8])>,
-    pub dialect: Option<u8>,
-    pub is_verbatim: bool,
+    pub parsing: QueryOptions<'a>,
     pub scorer: Option<&'a [u8]>,
     pub timeout_ms: Option<u64>,
     pub with_scores: bool,
@@ -118,16 +115,8 @@ impl Request {
     /// A request for all matches, or for the k nearest. Rows are ordered by distance, else by score if they have one.
     pub(crate) fn for_rows(definition: &Definition, rows: RowOptions<'_>) -> Result<Self, SearchError> {
         check_limit(rows.loads.len(), LISTED_FIELDS_MAX, "loaded fields")?;
-        check_limit(rows.params.len(), LISTED_VALUES_MAX, "parameters")?;
-        let dialect = rows.dialect.map(|dialect| Dialect::parse(dialect.to_string().as_bytes())).transpose()?;
-        let mut options = QueryOptions {
-            dialect: dialect.unwrap_or_default(),
-            is_verbatim: rows.is_verbatim,
-            ..QueryOptions::default()
-        };
-        rows.params.into_iter().try_for_each(|parameter| options.add_parameter(parameter))?;
         let mut request = Self {
-            query: Query::parse(definition, rows.query, &options)?,
+            query: Query::parse(definition, rows.query, &rows.parsing)?,
             scorer: rows.scorer.map(Scorer::parse).transpose()?.unwrap_or_default(),
             order: if rows.with_scores { Order::Score } else { Order::Key },
             page: 0..usize::MAX,
@@ -135,6 +124,7 @@ impl Request {
             loads_all: rows.loads_all,
             has_content: true,
             has_scores: rows.with_scores,
+            has_sort_keys: false,
             timeout_ms: rows.timeout_ms,
         };
         if request.query.knn.is_some() {
@@ -156,6 +146,7 @@ impl Request {
             loads_all: false,
             has_content: false,
             has_scores: false,
+            has_sort_keys: false,
             timeout_ms: None,
         }
     }
@@ -177,18 +168,10 @@ impl Request {
         arguments: &mut Arguments<'a, '_>,
         pending: &mut Pending<'a>,
     ) -> Result<(), SearchError> {
-        let options = &mut pending.options;
         match keyword(word).as_str() {
             "NOCONTENT" => self.has_content = false,
             "WITHSCORES" => self.has_scores = true,
-            // The count is always exact.
-            "WITHCOUNT" | "WITHOUTCOUNT" => {}
-            "VERBATIM" => options.is_verbatim = true,
-            "NOSTOPWORDS" => options.keeps_stop_words = true,
-            "INORDER" => options.proximity.is_in_order = true,
-            "SLOP" => options.proximity.slop = u32::try_from(arguments.number::<i32>("SLOP")?).ok(),
-            "LANGUAGE" => options.language = Some(Language::parse(arguments.value("LANGUAGE")?)?),
-            "DIALECT" => options.dialect = Dialect::parse(arguments.value("DIALECT")?)?,
+            "WITHSORTKEYS" => self.has_sort_keys = true,
             "SCORER" => self.scorer = Scorer::parse(arguments.value("SCORER")?)?,
             "TIMEOUT" => self.timeout_ms = Some(arguments.number("TIMEOUT")?),
             "LIMIT" => {
@@ -207,36 +190,17 @@ impl Request {
                     });
                 }
             }
-            "PARAMS" => {
-                let (pairs, []) = arguments.counted("PARAMS")?.as_chunks::<2>() else {
-                    return Err(SearchError::BadArgument {
-                        option: "PARAMS",
-                        reason: "Expected pairs of name and value",
-                    });
-                };
-                check_limit(options.parameters.len() + pairs.len(), LISTED_VALUES_MAX, "parameters")?;
-                pairs.iter().try_for_each(|&[name, value]| options.add_parameter((name, value)))?;
-            }
             "RETURN" => {
                 read_returned(Arguments(arguments.counted("RETURN")?), pending.returned.get_or_insert_default())?
             }
-            "INFIELDS" => {
-                let names = arguments.counted("INFIELDS")?;
-                check_limit(names.len(), LISTED_FIELDS_MAX, "fields in INFIELDS")?;
-                options.in_fields = (!names.is_empty()).then(|| names.to_vec());
-            }
             "INKEYS" => {
                 let keys = arguments.counted("INKEYS")?;
-                check_limit(keys.len(), LISTED_VALUES_MAX, "keys in INKEYS")?;
+                check_limit(keys.len(), IN_KEYS_MAX, "keys in INKEYS")?;
                 pending.filters.push(Node::Keys(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()));
             }
             "FILTER" => pending.filters.push(read_filter(definition, &FieldKind::Numeric, arguments)?),
             "GEOFILTER" => pending.filters.push(read_filter(definition, &FieldKind::Geo, arguments)?),
-            option @ ("WITHPAYLOADS" | "WITHSORTKEYS" | "SUMMARIZE" | "HIGHLIGHT" | "EXPANDER" | "EXPLAINSCORE"
-            | "PAYLOAD" | "FORMAT") => {
-                return Err(SearchError::Unsupported(option.to_owned()));
-            }
-            _ => return Err(SearchError::UnknownArgument(echo(word))),
+            _ => pending.options.read(word, arguments)?,
         }
         Ok(())
     }
@@ -246,7 +210,10 @@ impl Request {
             return Ok(if self.query.knn.is_some() { Order::Nearest } else { Order::Score });
         };
         match (self.query.distance_named(name), definition.field(name)) {
-            (Some(clause), _) if clause == self.query.ranges.len() && direction == Direction::Ascending => {
+            // This order needs fewer rows from each group, but its rows have no sort value.
+            (Some(clause), _)
+                if clause == self.query.ranges.len() && direction == Direction::Ascending && !self.has_sort_keys =>
+            {
                 Ok(Order::Nearest)
             }
             (Some(clause), _) => Ok(Order::By(SortKey::Distance(clause), direction)),

@@ -1,8 +1,6 @@
 //! Text scores. A score is the sum over the matching words, with the statistics of one group's index. Other conditions
 //! add nothing, and a query without words gives every match the index's default score.
 
-use std::collections::BTreeMap;
-
 use roaring::RoaringBitmap;
 
 use super::arguments::keyword;
@@ -10,7 +8,8 @@ use super::content::Content;
 use super::error::{SearchError, echo};
 use super::evaluate::Evaluation;
 use super::field::FieldKind;
-use super::plan::{Plan, Term};
+use super::part::Meter;
+use super::plan::{FieldWord, Plan, Term};
 use super::prepared::TextSize;
 
 const BM25_K1: f64 = 1.2;
@@ -84,8 +83,10 @@ impl Scorer {
 }
 
 impl Scores {
-    fn zero(ids: &RoaringBitmap) -> Self {
-        Self { ids: ids.iter().collect(), values: vec![0.0; ids.len() as usize] }
+    fn zero(ids: &RoaringBitmap, meter: &Meter<'_>) -> Result<Self, SearchError> {
+        let count = ids.len() as usize;
+        meter.budget.memory.spend(count * (size_of::<u32>() + size_of::<f64>()))?;
+        Ok(Self { ids: ids.iter().collect(), values: vec![0.0; count] })
     }
 
     fn of(&mut self, id: u32) -> &mut f64 {
@@ -104,7 +105,7 @@ impl<C: Content> Evaluation<'_, C> {
         if scorer == Scorer::DocumentScore || !plan.has_words() {
             return Ok(None);
         }
-        let mut scores = Scores::zero(ids);
+        let mut scores = Scores::zero(ids, self.meter)?;
         self.add_scores(scorer, plan, ids, self.index.definition.score, &mut scores)?;
         if scorer == Scorer::Bm25Tanh {
             scores.values.iter_mut().for_each(|score| *score = (*score / TANH_STRETCH).tanh());
@@ -123,13 +124,11 @@ impl<C: Content> Evaluation<'_, C> {
     ) -> Result<(), SearchError> {
         match plan {
             Plan::Words(terms) if scorer == Scorer::DisMax => {
-                let mut best = BTreeMap::new();
+                let mut best = Scores::zero(ids, self.meter)?;
                 for term in terms {
-                    for (id, frequency) in self.frequencies(term, ids)? {
-                        best.entry(id).and_modify(|best| *best = frequency.max(*best)).or_insert(frequency);
-                    }
+                    self.visit_frequencies(term, ids, |id, frequency| *best.of(id) = frequency.max(*best.of(id)))?;
                 }
-                best.into_iter().for_each(|(id, frequency)| *scores.of(id) += weight * frequency);
+                best.ids.into_iter().zip(best.values).for_each(|(id, frequency)| *scores.of(id) += weight * frequency);
             }
             Plan::Words(terms) => {
                 for term in terms {
@@ -140,10 +139,10 @@ impl<C: Content> Evaluation<'_, C> {
                 operands.iter().try_for_each(|operand| self.add_scores(scorer, operand, ids, weight, scores))?;
             }
             Plan::Or(operands) if scorer == Scorer::DisMax => {
-                let mut best = Scores::zero(ids);
+                let mut best = Scores::zero(ids, self.meter)?;
                 for operand in operands.iter().filter(|operand| operand.has_words()) {
                     let matches = self.matches(operand, ids)?;
-                    let mut own = Scores::zero(&matches);
+                    let mut own = Scores::zero(&matches, self.meter)?;
                     self.add_scores(scorer, operand, &matches, weight, &mut own)?;
                     own.ids.into_iter().zip(own.values).for_each(|(id, score)| *best.of(id) = score.max(*best.of(id)));
                 }
@@ -186,23 +185,26 @@ impl<C: Content> Evaluation<'_, C> {
             match_count: match_count as f64,
             mean_word_count: documents.mean_word_count(),
         };
-        for (id, frequency) in self.frequencies(term, ids)? {
+        self.visit_frequencies(term, ids, |id, frequency| {
             *scores.of(id) += weight * scorer.term_score(&figures, frequency, documents.get(id).text);
-        }
-        Ok(())
+        })
     }
 
-    /// How often each of `ids` that has the term has it. An occurrence counts as its field's weight.
-    fn frequencies(&self, term: &Term<'_>, ids: &RoaringBitmap) -> Result<Vec<(u32, f64)>, SearchError> {
-        let mut frequencies = Vec::new();
-        for word in term {
-            let FieldKind::Text { weight } = self.index.definition.fields[word.field].kind else { continue };
-            let matches = word.posting.ids.within(ids);
-            self.meter.spend(16 + 4 * matches.len() as usize)?;
-            frequencies.extend(matches.iter().map(|id| (id, weight * f64::from(word.posting.frequency(id)))));
+    /// Shows `visit` each of `ids` that has the term, and how often. An occurrence counts as its field's weight.
+    fn visit_frequencies(
+        &self,
+        term: &Term<'_>,
+        ids: &RoaringBitmap,
+        mut visit: impl FnMut(u32, f64),
+    ) -> Result<(), SearchError> {
+        for id in &self.union(term.iter().map(|word| &word.posting.ids), ids)? {
+            self.meter.spend(4 * term.len())?;
+            let weighted = |word: &FieldWord<'_>| {
+                let FieldKind::Text { weight } = self.index.definition.fields[word.field].kind else { return None };
+                word.posting.ids.contains(id).then(|| weight * f64::from(word.posting.frequency(id)))
+            };
+            visit(id, term.iter().filter_map(weighted).sum());
         }
-        frequencies.sort_by_key(|&(id, _)| id);
-        let by_document = frequencies.chunk_by(|one, other| one.0 == other.0);
-        Ok(by_document.map(|run| (run[0].0, run.iter().map(|&(_, frequency)| frequency).sum())).collect())
+        Ok(())
     }
 }

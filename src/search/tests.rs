@@ -12,7 +12,7 @@ use super::fuzzing::Fields;
 use super::{Budget, Definition, Index, Part, Prepared, Request, SearchError};
 use crate::slot::SlotSet;
 
-const UNLIMITED: Budget<'static> = Budget { is_over: &|| false };
+const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::search::Unlimited };
 
 fn words(text: &str) -> Vec<&[u8]> {
     text.split_whitespace().map(str::as_bytes).collect()

@@ -40,6 +40,17 @@ pub(super) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(std::iter::from_fn(next).collect())
 }
 
+/// Removes each backslash before punctuation or a blank. Stored tags have no escapes, so `C:\dir` must stay as it is.
+pub(super) fn unescape_tag(text: &[u8]) -> Vec<u8> {
+    let mut bytes = text.iter().copied().peekable();
+    let next = || {
+        let byte = bytes.next()?;
+        let is_escaped = |next: &u8| byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace());
+        Some(bytes.next_if(is_escaped).unwrap_or(byte))
+    };
+    std::iter::from_fn(next).collect()
+}
+
 /// A word as the index has it: without escapes, and in lower case.
 pub(super) fn normalize(word: &[u8]) -> Cow<'_, [u8]> {
     match unescape(word) {

@@ -10,8 +10,8 @@ use crate::command::{
     self, Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target,
     TransactionCommand, WireError,
 };
+use crate::group::Group;
 use crate::protocol::Args;
-use crate::raft::Group;
 use crate::replication::Route;
 use crate::script::{Program, script_flags};
 use crate::server::client::{Queued, Session, Transaction};

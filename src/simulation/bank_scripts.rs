@@ -7,9 +7,10 @@ use std::rc::Rc;
 
 use crate::cluster::GroupId;
 use crate::command::{Target, key_slot_of, table};
+use crate::group::set_probe;
 use crate::keyspace::{Keyspace, Time};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::raft::{set_interleaving, set_probe};
+use crate::raft::set_interleaving;
 use crate::simulation::bank::{Bank, CLIENT_ROLES, ClientKind, Role, view_of};
 use crate::simulation::bank_clients::{BankClient, answers_of};
 use crate::simulation::faults::{self, FAULT_MS_MAX};

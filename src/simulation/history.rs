@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::collections::SortedMap;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Tokens in the value that the call saw, its own included.
@@ -53,7 +55,7 @@ impl History {
     /// `last` is what the key holds after everything.
     pub fn check(&self, key: &str, last: &str) -> Result<(), String> {
         let order: Vec<&str> = last.split_inclusive(';').collect();
-        let mut places = BTreeMap::new();
+        let mut places = SortedMap::new();
         for (place, token) in order.iter().enumerate() {
             if places.insert(*token, place).is_some() {
                 return Err(format!("{key}: {token} was applied twice"));
@@ -70,7 +72,7 @@ impl History {
 }
 
 /// Tokens in the value before and after the call; `None` if it had no effect that anybody saw.
-fn span(key: &str, call: &Call, last: &str, places: &BTreeMap<&str, usize>) -> Result<Option<(usize, usize)>, String> {
+fn span(key: &str, call: &Call, last: &str, places: &SortedMap<&str, usize>) -> Result<Option<(usize, usize)>, String> {
     if let Some(read) = &call.read
         && !last.starts_with(read.as_str())
     {

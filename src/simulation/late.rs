@@ -1,19 +1,18 @@
 //! Decides, logs and proposes steps of moves a second time, as a leader that was away or a late message would.
 //!
-//! § No repeated step may take effect; `raft/state_machine/slots.rs` and `cluster/moves.rs` say why. False steps are
+//! § No repeated step may take effect; `group/state_machine/slots.rs` and `cluster/moves.rs` say why. False steps are
 //! never sent, such as an outcome that the move did not have, or a clean-up that a group has not done yet.
-
-use std::collections::BTreeMap;
 
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
-use crate::raft::{Attempt, MoveOp, Outcome};
+use crate::collections::SortedMap;
+use crate::group::{Attempt, MoveOp, Outcome};
 use crate::simulation::world::World;
 use crate::slot::Slot;
 
 /// Decided moves of the run, as they were last seen.
 #[derive(Default)]
-pub struct OldMoves(BTreeMap<MoveId, (Move, Outcome)>);
+pub struct OldMoves(SortedMap<MoveId, (Move, Outcome)>);
 
 enum Step {
     Logged(GroupId, MoveOp),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::GroupId;
+use crate::collections::SortedMap;
 use crate::server::SimulatedConnection;
 use crate::simulation::client::put;
 use crate::simulation::scenario::Scenario;
@@ -65,9 +66,9 @@ fn ask(world: &World, keys: &[String]) {
 }
 
 /// What each group carries: of the slots and of the requests, in equal parts.
-fn loads(world: &World, slots: &[Slot]) -> BTreeMap<GroupId, f64> {
+fn loads(world: &World, slots: &[Slot]) -> SortedMap<GroupId, f64> {
     let all_gets = (1 + HOT * GETS) as f64;
-    let mut loads = BTreeMap::new();
+    let mut loads = SortedMap::new();
     for slot in Slot::all() {
         let gets = match slots.iter().position(|asked| *asked == slot) {
             Some(0) => 1,

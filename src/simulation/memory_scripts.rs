@@ -1,12 +1,15 @@
 //! Scripts for `--storage memory`: a minority's loss costs no write, and a majority's loss leaves no stale value.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::cluster::GroupId;
 use crate::config::Storage;
+use crate::group::Group;
 use crate::simulation::bank::ClientKind;
 use crate::simulation::faults;
 use crate::simulation::scenario::{ByLength, Scenario};
+use crate::simulation::scripts::{FIRST, await_leader, others};
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
@@ -17,6 +20,10 @@ pub const PLAIN_MEMORY_RESTARTS: Scenario =
     Scenario { name: "plain-memory-restarts", clients: ClientKind::Plain, groups: Some(3), ..MEMORY_RESTARTS };
 /// Two or all three nodes restart while slots move. A survivor has missed the last writes.
 pub const MEMORY_RESETS: Scenario = Scenario { name: "memory-resets", disturb: resets, ..MEMORY_RESTARTS };
+/// A follower drops its keys for a snapshot whose sender is then cut off. The next leader still has the entries that
+/// the follower lacks, has applied less than the follower had, and cannot commit without it.
+pub const DROPPED_KEYS: Scenario =
+    Scenario { name: "dropped-keys", groups: Some(1), disturb: dropped_keys, ..MEMORY_RESTARTS };
 
 const RESTART_COUNT: ByLength = ByLength { short: 1, long: 3 };
 const KEY_COUNT: usize = 12;
@@ -44,6 +51,42 @@ fn restarts(world: &mut World) -> Result<(), String> {
         }
     }
     if world.pass_until(WAIT_MS_MAX, |world| world.installs() > 0)? { Ok(()) } else { Err("no snapshot".to_owned()) }
+}
+
+fn dropped_keys(world: &mut World) -> Result<(), String> {
+    let leader = await_leader(world)?;
+    let [away, heir] = others(world, &[leader])[..] else { return Err("three nodes are wanted".to_owned()) };
+    let replica_on =
+        |node: usize| -> Option<Arc<Group>> { world.machines[node].shared()?.replication.replicas.group(FIRST) };
+    let [Some(sender), Some(follower), Some(slow)] = [leader, away, heir].map(replica_on) else {
+        return Err("a replica is missing".to_owned());
+    };
+    let lacks_keys = || follower.state().progress.lacks_keys();
+    // A replica that applies nothing purges nothing.
+    slow.delay_applies(3000);
+    world.pass(500)?;
+    world.isolate(away);
+    world.pass_until(WAIT_MS_MAX, |_| sender.log.purged_index() > follower.log.last_log_id().map(|last| last.index))?;
+    world.network.mend();
+    if !world.idle_until(WAIT_MS_MAX, |_| lacks_keys())? {
+        return Err("the follower does not drop its keys".to_owned());
+    }
+    world.isolate(leader);
+    world.count("loss of a snapshot's sender");
+    let is_level = || slow.leadership().is_some() && follower.log.last_log_id() == slow.log.last_log_id();
+    if !world.idle_until(WAIT_MS_MAX, |_| is_level())? {
+        return Err("the next leader does not refill the follower".to_owned());
+    }
+    // Of the two replicas that are connected now, only the follower can win.
+    slow.delay_applies(0);
+    world.network.mend();
+    world.isolate(heir);
+    if !world.pass_until(WAIT_MS_MAX, |_| follower.leads())? {
+        return Err("the refilled follower is not elected".to_owned());
+    }
+    world.pass(1000)?;
+    world.network.mend();
+    Ok(())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

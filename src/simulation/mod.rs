@@ -46,6 +46,7 @@ mod script_list;
 mod scripts;
 mod search_scripts;
 mod seeds;
+mod shortage_scripts;
 mod silent_leader;
 mod slow_disks;
 mod total;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::{GroupId, MoveState};
-use crate::raft::Held;
+use crate::group::Held;
 use crate::simulation::invariants::Seen;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, PARK_MS_MAX, others};

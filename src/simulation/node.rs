@@ -28,6 +28,7 @@ use crate::simulation::bank::ClientKind;
 use crate::simulation::forming::Forming;
 use crate::simulation::network::{Network, SimulatedWire, host_of};
 use crate::simulation::scenario::Scenario;
+use crate::task::{self, Spawn};
 
 /// Why a node ends that the others have let go of.
 pub const REMOVED: &str = "it was removed";
@@ -104,6 +105,7 @@ impl Machine {
         Config {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
             maxmemory_policy,
+            memory_limit: ByteSize(self.scenario.memory_limit),
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
             cluster_enabled: self.scenario.clients == ClientKind::Cluster,
             node_down_after,
@@ -189,9 +191,9 @@ impl Machine {
         let is_restart = std::mem::replace(&mut self.has_run, true);
         let place = Place { file, is_restart, log, wire, disk: self.log.disk(), runtime: runtime.handle().clone() };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
-        runtime.spawn(async move { *reason.lock() = Some(life.await) });
+        task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
-        runtime.spawn(write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
+        task::spawn_on(runtime.handle(), write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
         self.process = Some(Process { runtime, shared, failure, missed: 0, paused: false });
     }
 
@@ -274,7 +276,7 @@ impl Machine {
 
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(process) = &self.process {
-            process.runtime.spawn(task);
+            task::spawn_on(process.runtime.handle(), task);
         }
     }
 }
@@ -316,24 +318,24 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
         Err(error) => return error.to_string(),
     };
     let (_stop, stopped) = watch::channel(false);
-    tasks.spawn(rebalance::drive(replication.clone()));
-    tasks.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
+    tasks.start(rebalance::drive(replication.clone()));
+    tasks.start(rebalance::schedule(replication.clone(), config.node_down_after()));
     if config.storage == Some(Storage::Memory) {
-        tasks.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+        tasks.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     }
     let removed = replication.clone();
-    tasks.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
+    tasks.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
     let shared = Arc::new(Shared::new(replication, config, None, parameters));
     shared.observe_groups();
-    tasks.spawn(crate::server::serve_peers(
+    tasks.start(crate::server::serve_peers(
         shared.clone(),
         vec![tokio::runtime::Handle::current()],
         std::future::pending(),
     ));
-    tasks.spawn(crate::server::answer_peers(shared.clone()));
+    tasks.start(crate::server::answer_peers(shared.clone()));
     *slot.lock() = Some(shared);
     let mut running = JoinSet::new();
-    running.spawn(coordinator.run(stopped));
+    running.start(coordinator.run(stopped));
     tokio::select! {
         biased;
         () = removed.members.removed() => REMOVED.to_owned(),

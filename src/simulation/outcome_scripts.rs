@@ -1,4 +1,4 @@
-//! Scripts for exact outcomes (`raft/outcomes/`). Leaders fail, while the clients' own node, the origin, lives.
+//! Scripts for exact outcomes (`group/outcomes/`). Leaders fail, while the clients' own node, the origin, lives.
 
 use crate::cluster::{GroupId, UserEdits, UserRules};
 use crate::config::Storage;

@@ -9,6 +9,7 @@ use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
 use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
+use crate::simulation::memory_scripts::DROPPED_KEYS;
 use crate::simulation::mixed_scripts::{DEPOSED_READS, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
 use crate::simulation::move_scripts::MOVE_CRASHES;
 use crate::simulation::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL};
@@ -20,6 +21,7 @@ use crate::simulation::scripts::{
     READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
 use crate::simulation::search_scripts::SEARCHES;
+use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::total::{check, print};
 use crate::simulation::world::run;
@@ -91,10 +93,10 @@ const fn row(bug: Bug, scenario: Scenario, first: u64, found: &'static [&'static
 
 const BUGS: &[Row] = &[
     row(Bug::AcknowledgeBeforeQuorum, LONE_LEADER, 1, &[LOST, NOT_THERE_LATER, AMONG_ANOTHERS, OTHER_ENTRY]),
-    row(Bug::AcknowledgeBeforeSync, DRAWN, 16, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS]),
+    row(Bug::AcknowledgeBeforeSync, DRAWN, 18, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS]),
     row(Bug::EverySecondIsForgotten, EVERY_SECOND, 8, &[" is gone, acknowledged at "]),
     row(Bug::LeaseWithoutMargin, SLOW_CLOCK, 1, &[TWO_LEASES]),
-    row(Bug::LeaseWithoutEnd, DRAWN, 7, &[TWO_LEASES]),
+    row(Bug::LeaseWithoutEnd, DRAWN, 9, &[TWO_LEASES]),
     row(Bug::ReadUnconfirmed, PAUSED_READS, 1, &[STALE]),
     row(Bug::ReadIndexWithoutQuorum, READ_INDEX, 1, &[STALE]),
     row(Bug::LeaseKeptAcrossTransfer, DEAF_TRANSFERS, 1, &[TWO_LEASES]),
@@ -103,16 +105,18 @@ const BUGS: &[Row] = &[
     row(Bug::ReplicaReadsBeforeApplying, REPLICA_READS, 1, &[STALE]),
     row(Bug::RestartForgetsVote, DRAWN, 2, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, VOTE_BEHIND_LOG]),
     row(Bug::NoWaitAfterRestart, LOST_LEASE, 1, &[TWO_LEASES]),
-    row(Bug::LostLeadershipIsRefused, DRAWN, 10, &[HAPPENED, TWICE]),
+    row(Bug::LostLeadershipIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
     row(Bug::TruncatedIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
     row(Bug::FormerLeadershipOpens, SOLE_VOTERS, 6, &[LOST, EXPIRED, BACK, OLDER]),
     row(Bug::PositionWithoutOpNumber, DRAWN, 1, &[OVERTOOK, LOST]),
-    row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 6, &[OTHER_STATE, AHEAD_OF_LOG]),
+    row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 11, &[OTHER_STATE, AHEAD_OF_LOG]),
     row(Bug::SnapshotSentAlone, LOST_SENDER, 1, &[BUCKET_AHEAD]),
+    row(Bug::ElectedWithoutKeys, DROPPED_KEYS, 1, &[" is elected without its keys"]),
     row(Bug::JointOpSkipsCapture, JOINT_COLLECTIONS, 1, &[OTHER_STATE]),
     row(Bug::ExpiryByLocalClock, DRAWN, 1, &[EXPIRED, BACK, TIME_BACK]),
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
     row(Bug::EvictionAsksOwnMark, EVICTIONS, 1, &[OTHER_STATE]),
+    row(Bug::ApplyWaitsForItself, MEMORY_SHORTAGE, 1, &["apply waits for itself"]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),

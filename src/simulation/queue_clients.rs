@@ -18,13 +18,24 @@ const ROLES: [(Role, usize, u64); 4] =
 /// A cluster without faults answers within this time.
 const ASK_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE_MS: u64 = 50;
-/// How the errors begin that an edit gets if its key is missing, or does not suit it at the moment.
-const STATE_ERRORS: [&str; 5] = [
+/// The errors that an edit gets if its key is missing, or does not suit it at the moment.
+const STATE_ERRORS: [&str; 14] = [
     "ERR no such key",
     "ERR could not perform this operation on a key that doesn't exist",
-    "ERR T-Digest: ",
-    "ERR TSDB: ",
-    "CROSSSLOT TSDB: ",
+    "ERR T-Digest: key does not exist",
+    "ERR T-Digest: key already exists",
+    "ERR TSDB: the key does not exist",
+    "ERR TSDB: Timestamp is older than retention",
+    "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode, or either current \
+     or new value is NaN and DUPLICATE_POLICY is MAX/MIN/SUM",
+    "ERR TSDB: When a series has compactions, deleting samples or compaction buckets beyond the series retention \
+     period is not possible",
+    "ERR TSDB: the source key and destination key should be different",
+    "ERR TSDB: the source key already has a source rule",
+    "ERR TSDB: the destination key already has a dst rule",
+    "ERR TSDB: the destination key already has a src rule",
+    "ERR TSDB: compaction rule does not exist",
+    "CROSSSLOT TSDB: the keys of a compaction rule must hash to the same slot; give them one {tag}",
 ];
 /// No fault explains these errors.
 const WRONG_ERRORS: [&str; 5] = ["ERR", "WRONGTYPE", "CROSSSLOT", "NOGROUP", "UNBLOCKED"];
@@ -168,9 +179,7 @@ impl Sent {
         };
         let mut values = Vec::new();
         let outcome = match decode_frame(&bytes) {
-            Ok(Some((Frame::Error(error), _))) if STATE_ERRORS.iter().any(|start| error.starts_with(start)) => {
-                Outcome::Refused
-            }
+            Ok(Some((Frame::Error(error), _))) if STATE_ERRORS.contains(&error.as_str()) => Outcome::Refused,
             Ok(Some((Frame::Error(error), _))) if error.starts_with("BUSYGROUP") => Outcome::Done,
             Ok(Some((Frame::Error(error), _))) if WRONG_ERRORS.iter().any(|code| error.starts_with(code)) => {
                 return Err(self.describe(&error));

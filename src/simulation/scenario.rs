@@ -30,6 +30,8 @@ pub struct Scenario {
     pub slow_ms: i64,
     /// `maxmemory` and its policy.
     pub eviction: Option<(u64, EvictionPolicy)>,
+    /// `memory-limit`; 0 for none.
+    pub memory_limit: u64,
     /// From the nodes' first start until all is well.
     pub found: fn(&mut World) -> Result<(), String>,
     /// After it everything works again, and what clients were told is checked.
@@ -74,6 +76,7 @@ impl Scenario {
             node_down_after: 300,
             slow_ms: 4,
             eviction: None,
+            memory_limit: 0,
             found: World::until_well,
             disturb: faults::drawn,
         }

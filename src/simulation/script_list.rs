@@ -9,7 +9,7 @@ use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
-use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
+use crate::simulation::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
 use crate::simulation::mixed_scripts::{
     DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
@@ -27,11 +27,12 @@ use crate::simulation::scripts::{
     SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
 use crate::simulation::search_scripts::SEARCHES;
+use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 67] = [
+pub const SCRIPTS: [Scenario; 69] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -64,6 +65,7 @@ pub const SCRIPTS: [Scenario; 67] = [
     STALE_REPLICA_READS,
     EVICTIONS,
     VOLATILE_EVICTIONS,
+    MEMORY_SHORTAGE,
     JOINT_COLLECTIONS,
     MOVING_COLLECTIONS,
     JOINT_BANK,
@@ -90,6 +92,7 @@ pub const SCRIPTS: [Scenario; 67] = [
     MEMORY_RESTARTS,
     PLAIN_MEMORY_RESTARTS,
     MEMORY_RESETS,
+    DROPPED_KEYS,
     DEPOSED_READS,
     MIXED,
     MOVING_MIXED,

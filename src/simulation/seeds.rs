@@ -10,7 +10,7 @@ use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK,
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
-use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS};
+use crate::simulation::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS};
 use crate::simulation::mixed_scripts::{
     DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
@@ -22,6 +22,7 @@ use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OV
 use crate::simulation::scenario::{ByLength, DRAWN, Scenario};
 use crate::simulation::script_list::SCRIPTS;
 use crate::simulation::search_scripts::SEARCHES;
+use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 use crate::simulation::total::{check, print};
@@ -127,6 +128,12 @@ fn a_watch_misses_no_write_in_flight_and_a_stopped_script_leaves_none() {
 }
 
 #[test]
+fn a_replica_without_memory_waits_and_lets_the_others_lead() {
+    run_seed(1, MEMORY_SHORTAGE.name);
+    print();
+}
+
+#[test]
 fn clients_of_a_living_node_get_exact_outcomes() {
     for script in [EXACT_OUTCOMES, MOVING_OUTCOMES, MEMORY_OUTCOMES] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -137,6 +144,12 @@ fn clients_of_a_living_node_get_exact_outcomes() {
 #[test]
 fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
     [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
+    print();
+}
+
+#[test]
+fn a_replica_without_its_keys_elects_another_and_is_refilled_by_it() {
+    run_seed(1, DROPPED_KEYS.name);
     print();
 }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::GroupId;
 use crate::config::ReadMode;
-use crate::raft::Held;
+use crate::group::Held;
 use crate::simulation::client::take;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::PARK_MS_MAX;
@@ -288,7 +288,7 @@ fn keys_of_first(world: &World) -> impl Iterator<Item = String> {
     (0..ROUNDS).map(key_of).filter(|key| world.owner(KeySlot::of_key(key.as_bytes()).slot()) == Some(GroupId(1)))
 }
 
-/// § Rule (e) of `raft/proposal/pending.rs`: neither OK nor an error would be true.
+/// § Rule (e) of `group/proposal/pending.rs`: neither OK nor an error would be true.
 #[test]
 fn a_write_whose_outcome_is_unknown_ends_in_time_with_its_connection_and_is_there_once_or_not_at_all() {
     for seed in 1..=3 {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::panic::{UnwindSafe, catch_unwind};
 use std::sync::Once;
 
+use crate::collections::SortedMap;
 use crate::keyspace::draw_anew;
 use crate::raft::Fsync;
 use crate::random::simulated::{Chance, seed};
@@ -46,7 +47,7 @@ pub struct World {
     acknowledged: Acknowledged,
     later: Vec<(u64, Later)>,
     joined_ms: u64,
-    faults: BTreeMap<&'static str, u64>,
+    faults: SortedMap<&'static str, u64>,
 }
 
 /// What a fault leaves to be done.
@@ -124,7 +125,7 @@ fn with_world<T>(
     // A script that has failed leaves its switches on.
     crate::clock::simulated::pause_behind_leases(0);
     crate::raft::set_interleaving(false);
-    crate::raft::set_probe(None);
+    crate::group::set_probe(None);
     seed(None);
     crate::clock::simulated::set(None);
     outcome.map_err(|error| format!("seed {number}: {error}"))
@@ -149,7 +150,7 @@ impl World {
             acknowledged: Acknowledged::default(),
             later: Vec::new(),
             joined_ms: 0,
-            faults: BTreeMap::new(),
+            faults: SortedMap::new(),
         }
     }
 

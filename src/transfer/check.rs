@@ -1,12 +1,12 @@
 //! The first pass of an import. § It decodes every value and verifies every checksum, and writes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::indexes::FoundIndexes;
 use super::target::{Batch, Outcome, Target};
-use super::time_series::lost_rules;
+use super::time_series::{LostRule, lost_rules};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
@@ -47,6 +47,7 @@ pub struct Findings {
     /// The compaction rules that cannot be kept, and how many of them are not named.
     lost_rules: BTreeSet<String>,
     unnamed_rule_count: u64,
+    rule_halves: HashSet<u64>,
 }
 
 /// `indexes` are those of the running sources.
@@ -67,7 +68,7 @@ pub fn check(
                 Record::Key(key) if findings.admits(&key) => {
                     key.check().map_err(|error| dump.damaged(&key, error))?;
                     findings.key_count += 1;
-                    lost_rules(&key).into_iter().for_each(|rule| findings.note_lost_rule(rule));
+                    lost_rules(&key, target.rule_reach).into_iter().for_each(|rule| findings.note_lost_rule(rule));
                     if needs_probes {
                         probes.push(key.database, &[b"EXISTS", &key.name]);
                     }
@@ -117,9 +118,12 @@ impl Findings {
         Some(lines.collect::<Vec<_>>().join("\n")).filter(|text| !text.is_empty())
     }
 
-    fn note_lost_rule(&mut self, rule: String) {
+    fn note_lost_rule(&mut self, rule: LostRule) {
+        if rule.half.is_some_and(|half| self.rule_halves.insert(half)) {
+            return;
+        }
         if self.lost_rules.len() < NAMED_RULES_MAX {
-            self.lost_rules.insert(rule);
+            self.lost_rules.insert(rule.text);
         } else {
             self.unnamed_rule_count += 1;
         }

@@ -10,7 +10,7 @@ use super::survey::Sentinel;
 use crate::client::ClientError;
 use crate::config::HostPort;
 use crate::files::CarriedError;
-use crate::raft::SalvageError;
+use crate::offline::SalvageError;
 use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;
 

@@ -11,13 +11,16 @@ use super::import::report;
 use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
 use super::target::Target;
+use super::time_series::RuleReach;
 use crate::client::{ClientError, Connection};
+use crate::cluster::Topology;
 use crate::config::{Config, HostPort};
 
 /// Loads the file into the empty node that `connect` opens blocking sockets to. Blocks, and returns a line for the log.
 pub fn import_in_process(
     path: &Path,
     config: &Config,
+    topology: &Topology,
     mut connect: impl FnMut() -> io::Result<UnixStream> + 'static,
 ) -> Result<String, TransferError> {
     let dial = move |address: &HostPort| match connect() {
@@ -25,6 +28,7 @@ pub fn import_in_process(
         Err(source) => Err(ClientError::Io { address: address.clone(), source }),
     };
     let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
+    target.rule_reach = RuleReach::of_cluster(topology.groups().len(), topology.level());
     if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
         return Err(TransferError::CutOff(dump.name));
     }

@@ -135,7 +135,7 @@ mod tests {
                      DISTANCE_METRIC IP M 8";
         let definition = Definition::parse(&given.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
         let mut reply = Reply::default();
-        definition.reply_info(&IndexStats::default(), 1.0, &mut reply);
+        definition.reply_info(&IndexStats::default(), Some(1.0), &mut reply);
         let words = rebuild(b"i", &decode_frame(reply.buffer()).unwrap().unwrap().0).unwrap();
         assert_eq!(Definition::parse(&words.iter().map(|word| &word[..]).collect::<Vec<_>>()), Ok(definition));
     }

@@ -13,6 +13,7 @@ use super::index_info::words_of_info;
 use super::target::Target;
 use crate::client::{ClientError, Connection};
 use crate::cluster::{IndexEdit, IndexRefusal, StoredIndexes};
+use crate::collections::CollectTree;
 use crate::protocol::Frame;
 use crate::rdb::file::{IndexNames, shown_key};
 use crate::search::SearchError;
@@ -63,7 +64,7 @@ impl FoundIndexes {
     /// The lines of the report for the indexes that have no definition here.
     fn report_left_out(&self) -> String {
         const REASON: &str = "only an import from the running server can copy it";
-        let defined: BTreeSet<String> = self.definitions.iter().map(|index| shown_key(&index.words[0])).collect();
+        let defined: BTreeSet<String> = self.definitions.iter().map(|index| shown_key(&index.words[0])).collect_tree();
         let names = self.unread.difference(&self.listed).filter(|name| !defined.contains(*name));
         let mut text = self.left_out.clone();
         text.extend(names.map(|name| format!("Left out the search index {name}: {REASON}.\n")));

@@ -1,4 +1,4 @@
-//! `kvorum backup --data-dir`: a backup from data directories, which `raft/offline/` replays.
+//! `kvorum backup --data-dir`: a backup from data directories, which `offline/` replays.
 
 use std::path::PathBuf;
 
@@ -12,8 +12,8 @@ use super::until::Until;
 use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::files::{indexes_field, settings_field};
+use crate::offline::{GroupCopy, Salvage, salvage_directories};
 use crate::platform;
-use crate::raft::{GroupCopy, Salvage, salvage_directories};
 use crate::rdb::file::{Version, file_head, own_fields, version_needed};
 use crate::slot::{SlotSet, Slots};
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::error::TransferError;
+use super::time_series::RuleReach;
 use crate::client::{Access, ClientError, Connection, encoded};
 use crate::clock::Timestamp;
 use crate::command::{FunctionError, IndexError, parse_integer};
@@ -39,6 +40,7 @@ pub struct Target {
     pub was_empty: bool,
     /// Such a user may be allowed RESTORE and no other write.
     pub has_named_user: bool,
+    pub rule_reach: RuleReach,
     dial: Dial,
     nodes: Vec<Node>,
     /// For each slot, an index into `nodes`.
@@ -117,6 +119,7 @@ impl Target {
         Self {
             was_empty: false,
             has_named_user: false,
+            rule_reach: RuleReach::KeySlot,
             dial,
             nodes: vec![Node { address: address.clone(), lanes: Lanes::default() }],
             routes: vec![0; SLOT_COUNT],
@@ -140,6 +143,10 @@ impl Target {
             let is_empty = |group: &serde_json::Value| group["keys"] == 0 && group["moved_keys"].is_u64();
             target.was_empty = status["groups"].as_array().is_some_and(|groups| groups.iter().skip(1).all(is_empty))
                 && status["moves"].as_array().is_some_and(Vec::is_empty);
+            let group_count = status["groups"].as_array().map_or(0, |groups| groups.len().saturating_sub(1));
+            let planned_count = status["group_count"]["target"].as_u64().and_then(|count| count.try_into().ok());
+            let level = status["feature_level"].as_u64().and_then(|level| level.try_into().ok());
+            target.rule_reach = RuleReach::of_cluster(group_count.max(planned_count.unwrap_or(0)), level.unwrap_or(0));
             let members = status["nodes"].as_array().into_iter().flatten();
             for address in members.filter_map(|member| parse_address(member["address"].as_str()?)) {
                 target.index_of(address);

@@ -2,10 +2,11 @@
 //!
 //! § Only RESTORE can set a rule's open bucket, and only under the key's own name. So a series with links is restored
 //! whole, although it is large. A rule is lost if one of its series is too large even for that, or if its keys are in
-//! different key slots. That is never passed over in silence.
+//! different key slots of a cluster with several groups. That is never passed over in silence.
 
 use super::pieces::{PIECE_BYTES_MAX, Run};
 use super::rebuild::RESTORE_BYTES_MAX;
+use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
 use crate::keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, TimeSeries};
 use crate::keyspace::{AnyValue, Collection, ValueType};
 use crate::protocol::double_text;
@@ -17,24 +18,48 @@ const WHOLE_BYTES_MAX: u64 = 128 << 20;
 /// What a sample adds to TS.MADD beside the key.
 const SAMPLE_TEXT_BYTES: usize = 64;
 
+/// Where a cluster lets the destination of a rule lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RuleReach {
+    KeySlot,
+    AllSlots,
+}
+
+impl RuleReach {
+    pub fn of_cluster(group_count: usize, level: u16) -> Self {
+        if group_count == 1 && level >= RULES_ACROSS_SLOTS_LEVEL { Self::AllSlots } else { Self::KeySlot }
+    }
+}
+
 /// Whether the key, of any type, is to be built with several commands.
 pub fn needs_pieces(key: &StoredKey) -> bool {
     key.expanded_bytes > RESTORE_BYTES_MAX && (key.expanded_bytes > WHOLE_BYTES_MAX || !needs_restore(key))
 }
 
-/// Describes each rule of this key that cannot be kept.
-pub fn lost_rules(key: &StoredKey) -> Vec<String> {
+/// A rule that cannot be kept.
+pub struct LostRule {
+    pub text: String,
+    /// A checksum of its database and keys, if the other series reports it too. It is no rule unless both do: a deleted
+    /// series leaves its name behind in the other.
+    pub half: Option<u64>,
+}
+
+pub fn lost_rules(key: &StoredKey, reach: RuleReach) -> Vec<LostRule> {
     let Some(series) = key.series_head() else { return Vec::new() };
     let (own, is_too_large) = (&key.name[..], key.expanded_bytes > WHOLE_BYTES_MAX);
-    let incoming = series.source().filter(|_| is_too_large).map(|source| (source, own));
+    let incoming = series.source().map(|source| (source, own));
     let rules = series.rules().map(|(destination, _)| (own, destination)).chain(incoming);
     let describe = |(source, destination): (&[u8], &[u8])| {
-        let reason = if KeySlot::of_key(source) == KeySlot::of_key(destination) {
-            is_too_large.then(|| format!("one of whose series has over {} MiB", WHOLE_BYTES_MAX >> 20))?
+        let is_apart = reach == RuleReach::KeySlot && KeySlot::of_key(source) != KeySlot::of_key(destination);
+        let reason = if is_apart {
+            "whose keys are in different key slots, which needs one group and feature level 5".to_owned()
         } else {
-            "whose keys are in different key slots".to_owned()
+            is_too_large.then(|| format!("one of whose series has over {} MiB", WHOLE_BYTES_MAX >> 20))?
         };
-        Some(format!("the compaction rule from {} to {}, {reason}", shown_key(source), shown_key(destination)))
+        Some(LostRule {
+            text: format!("the compaction rule from {} to {}, {reason}", shown_key(source), shown_key(destination)),
+            half: is_apart.then(|| ahash::RandomState::with_seed(0).hash_one((key.database, source, destination))),
+        })
     };
     rules.filter_map(describe).collect()
 }

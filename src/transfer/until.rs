@@ -6,7 +6,7 @@ use chrono::DateTime;
 
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
-use crate::raft::RecoveryEnd;
+use crate::offline::RecoveryEnd;
 
 const FORMS: &str = "give a date, a time and a time zone, such as 2026-01-31T12:00:00Z or '2026-01-31 13:00 +01:00', \
                      or Unix seconds, or entry:GROUP:INDEX";

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use crate::daemon::stopped;
 use crate::metrics::NodeMetrics;
 use crate::server::GatewayPeer;
+use crate::task::Spawn;
 use crate::tls::Tls;
 
 /// Connections served at a time. A further one takes the place of an idle one.
@@ -82,7 +83,7 @@ pub async fn serve_requests(
         };
         while connections.try_join_next().is_some() {}
         let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
-        let task = connections.spawn(serve_connection(
+        let task = connections.start(serve_connection(
             stream,
             tls.clone(),
             responder.clone(),

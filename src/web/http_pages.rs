@@ -127,7 +127,7 @@ mod tests {
             metrics: Box::new(|| "kvorum_keys 1\n".to_string()),
             status: Box::new(|| Some(Box::pin(std::future::ready(crate::web::status_table::example())))),
         };
-        let server = tokio::spawn(serve_http(listener, Arc::new(pages), stop_seen));
+        let server = crate::task::spawn(serve_http(listener, Arc::new(pages), stop_seen));
 
         assert_eq!(get(port, "/readyz").await, (503, "group 2 has no leader\n".to_string()));
         health.send(Health { ready: true, reason: String::new() }).unwrap();

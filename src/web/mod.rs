@@ -7,7 +7,7 @@
 //! | `status_table` | the status as text |
 //! | `routes` | which path leads where |
 //! | `assets`, `page/` | the status page's files, which are included in the binary as they are |
-//! | `reports`, `verdict` | the cluster's state as JSON, and its health in one sentence |
+//! | `reports`, `verdict` | the cluster's state as JSON, and its health |
 //! | `keys`, `key_request`, `key_client` | GET, PUT and DELETE on keys, as commands of an ordinary client |
 //! | `top_keys` | the hottest and the largest keys, for a user who may read them |
 //! | `origin` | keeping web pages away from the keys |
@@ -38,3 +38,4 @@ pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_hea
 #[cfg(test)]
 pub use status_table::example;
 pub use status_table::{PAUSED, group_count_text, held, hindrance, table, troubles};
+pub(crate) use verdict::Verdict;

@@ -22,6 +22,7 @@ use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::server::Shared;
+use crate::task::Spawn;
 use crate::tls::Tls;
 use crate::web::http::{HttpResponder, serve_requests};
 use crate::web::http_pages::{Health, HttpPages};
@@ -85,7 +86,7 @@ pub fn serve_pages(
         let listener = platform::listen(address, TCP_BACKLOG)
             .and_then(tokio::net::TcpListener::from_std)
             .map_err(|error| format!("cannot listen on {address} (http-port): {error}"))?;
-        serving.spawn(serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));
+        serving.start(serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));
     }
     Ok(())
 }

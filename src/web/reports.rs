@@ -68,6 +68,9 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
     report["search"] = json!(shared.search_figures());
+    for (name, bytes) in shared.memory_figures().named() {
+        report["memory"][format!("{name}_bytes")] = json!(bytes);
+    }
     report["version"] = json!(env!("CARGO_PKG_VERSION"));
     report
 }
@@ -109,6 +112,8 @@ async fn traffic(shared: Arc<Shared>) -> Value {
             "requests_per_second": sum.requests_per_second,
             "p50_us": sum.percentile_us(50),
             "p99_us": sum.percentile_us(99),
+            "commit_p50_us": sum.commits.percentile_us(50),
+            "commit_p99_us": sum.commits.percentile_us(99),
             "hit_ratio": (lookups > 0).then(|| sum.hits as f64 / lookups as f64),
             "used_bytes": sum.used_bytes,
         })

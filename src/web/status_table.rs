@@ -9,17 +9,20 @@ use comfy_table::{Table, presets};
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
 };
+use crate::collections::{CollectTree, SortedMap};
 use crate::config::{Storage, TimeSpan};
+use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
 
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
-    let names = short_names(status);
+    let (names, verdict) = (short_names(status), Verdict::of(status));
     let mut text = String::new();
     let mut line = |words: std::fmt::Arguments<'_>| {
         writeln!(text, "{words}").expect("writing into a String cannot fail");
     };
     let cluster = if status.cluster_id.is_empty() { "not formed yet" } else { status.cluster_id.as_str() };
-    line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict(status)));
+    line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict.headline()));
+    verdict.advice().for_each(|advice| line(format_args!("{advice}")));
     status.following.iter().for_each(|following| line(format_args!("{following}")));
     line(format_args!(""));
 
@@ -42,6 +45,9 @@ pub fn table(status: &ClusterStatus) -> String {
     line(format_args!("{}", columns(&titles, groups.collect())));
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
+    }
+    if status.nodes.len() == 1 && status.replicas > 1 {
+        line(format_args!("only 1 of {} replicas, until more nodes join", status.replicas));
     }
     if status.storage == Storage::Memory {
         line(format_args!("storage is memory: a group that loses a majority of its replicas starts again empty"));
@@ -161,10 +167,6 @@ fn word(state: NodeState) -> &'static str {
     }
 }
 
-fn is_down(state: NodeState) -> bool {
-    matches!(state, NodeState::Down | NodeState::Lost)
-}
-
 /// What keeps a node that leaves from giving its replicas to others. `None`: nothing that is seen here.
 pub fn hindrance(status: &ClusterStatus, leaving: &str) -> Option<String> {
     let is_held = |group: &&GroupStatus| group.replicas.iter().any(|replica| replica.node == leaving);
@@ -205,20 +207,7 @@ fn hindering<'a>(status: &'a ClusterStatus, leaving: &str, group: &GroupStatus) 
     late.into_iter().chain(alone).map(|node| node.id.as_str()).collect()
 }
 
-/// None is said to vote where the asked node cannot tell.
-fn may_vote(group: &GroupStatus, replica: &ReplicaStatus) -> bool {
-    replica.voter || group.replicas.iter().all(|other| !other.voter)
-}
-
-/// Whether a data group is short of a voter until a replica on a running node has caught up. A move does not count,
-/// because the leaving replica still votes.
-pub(super) fn awaits_voter(status: &ClusterStatus, group: &GroupStatus) -> bool {
-    let is_away = |id: &str| status.nodes.iter().any(|node| node.id == id && is_down(node.state));
-    let counted = group.replicas.iter().filter(|replica| may_vote(group, replica) || is_away(&replica.node));
-    group.id != 0 && counted.count() < group.replicas.iter().filter(|replica| !replica.leaving).count()
-}
-
-fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
+fn group_row(group: &GroupStatus, names: &SortedMap<&str, &str>) -> Vec<String> {
     let name = |id: &str| names.get(id).map_or_else(|| id.chars().take(8).collect(), |name| (*name).to_string());
     let replicas = group.replicas.iter().map(|replica| {
         let learner = match (replica.leaving, may_vote(group, replica)) {
@@ -255,25 +244,10 @@ fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
     ]
 }
 
-/// One sentence for each replica that makes no progress. That its node is down is said elsewhere.
-fn stalls(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
-    let replicas = status.groups.iter().flat_map(|group| group.replicas.iter().map(|replica| (group.id, replica)));
-    replicas.filter_map(|(group, replica)| {
-        let (seconds, node) = (replica.stalled_seconds?, status.nodes.iter().find(|node| node.id == replica.node)?);
-        let group = if group == 0 { "the meta group".to_owned() } else { format!("group {group}") };
-        let named = format!("the replica of {group} on {}", node.address);
-        if replica.lost_entries {
-            Some(format!("{named} has lost entries that it acknowledged and has to be rebuilt: see that node's log"))
-        } else {
-            (!is_down(node.state))
-                .then(|| format!("{named} has made no progress for {seconds} s: check that node's disk"))
-        }
-    })
-}
-
 /// The groups that the loss of each zone would stop, and the nodes that name no zone. Empty in a cluster without zones.
 pub(super) fn zone_warnings(status: &ClusterStatus) -> Vec<String> {
-    let zones: BTreeMap<_, _> = status.nodes.iter().filter_map(|node| Some((&node.id, node.zone.as_ref()?))).collect();
+    let zones: BTreeMap<_, _> =
+        status.nodes.iter().filter_map(|node| Some((&node.id, node.zone.as_ref()?))).collect_tree();
     let mut stopped = BTreeMap::<&String, Vec<String>>::new();
     for group in &status.groups {
         let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
@@ -324,59 +298,7 @@ fn move_rows(status: &ClusterStatus) -> Vec<Vec<String>> {
     rows.into_iter().map(row).collect()
 }
 
-/// One phrase: ok, or what to look at.
-fn verdict(status: &ClusterStatus) -> String {
-    let leaderless = status.groups.iter().filter(|group| group.leader.is_none()).count();
-    let in_state = |state| status.nodes.iter().filter(|node| node.state == state).count();
-    let (down, full) = (in_state(NodeState::Down) + in_state(NodeState::Lost), in_state(NodeState::Full));
-    let slots: u32 = status.groups.iter().map(|group| group.slot_count).sum();
-    let is_away = |id: &str| status.nodes.iter().any(|node| node.id == id && is_down(node.state));
-    let lacks = |group: &&GroupStatus| {
-        group.id != 0 && group.replicas.iter().any(|replica| !replica.leaving && is_away(&replica.node))
-    };
-    let lacking = status.groups.iter().filter(lacks).count();
-    let stands_still = |group: &&GroupStatus| {
-        let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
-        2 * voters().filter(|replica| is_away(&replica.node)).count() >= voters().count().max(1)
-    };
-    let without_quorum = status.groups.iter().filter(stands_still).count();
-    let mut troubles = Vec::new();
-    if without_quorum > 0 {
-        troubles.push(format!("{without_quorum} group(s) WITHOUT QUORUM"));
-    }
-    if leaderless > 0 {
-        troubles.push(format!("{leaderless} group(s) WITHOUT LEADER"));
-    }
-    if down > 0 {
-        troubles.push(format!("{down} node(s) DOWN"));
-    }
-    if !status.cuts.is_empty() {
-        troubles.push(format!("{} pair(s) of nodes NOT CONNECTED", status.cuts.len()));
-    }
-    if lacking > 0 {
-        troubles.push(format!("{lacking} group(s) with a REPLICA DOWN"));
-    }
-    let refilled = status.groups.iter().filter(|group| awaits_voter(status, group)).count();
-    if refilled > 0 {
-        troubles.push(format!("{refilled} group(s) with a REPLICA CATCHING UP"));
-    }
-    let stalled = stalls(status).count();
-    if stalled > 0 {
-        troubles.push(format!("{stalled} replica(s) STALLED"));
-    }
-    if full > 0 {
-        troubles.push(format!("{full} node(s) with a FULL DISK"));
-    }
-    if slots as usize != crate::slot::SLOT_COUNT {
-        troubles.push(format!("{slots} of {} slots assigned", crate::slot::SLOT_COUNT));
-    }
-    let data = status.groups.iter().filter(|group| group.id != 0);
-    let fewest = data.map(|group| group.replicas.len()).min().filter(|fewest| *fewest < status.replicas as usize);
-    troubles.extend(fewest.map(|fewest| format!("only {fewest} of {} replicas", status.replicas)));
-    if troubles.is_empty() { "all well".to_string() } else { troubles.join(", ") }
-}
-
-fn short_names(status: &ClusterStatus) -> BTreeMap<&str, &str> {
+fn short_names(status: &ClusterStatus) -> SortedMap<&str, &str> {
     status.nodes.iter().map(|node| (node.id.as_str(), node.address.as_str())).collect()
 }
 
@@ -427,6 +349,7 @@ pub fn example() -> ClusterStatus {
     };
     ClusterStatus {
         following: None,
+        conditions: Vec::new(),
         proxies: Vec::new(),
         storage: Storage::Disk,
         cluster_id: "c0ffee".to_string(),
@@ -458,7 +381,7 @@ mod tests {
     #[test]
     fn the_table_says_first_what_is_wrong() {
         let expected = "\
-cluster c0ffee   epoch 9   1 group(s) WITHOUT LEADER, 1 node(s) DOWN, 2 group(s) with a REPLICA DOWN
+cluster c0ffee   epoch 9   1 group(s) WITHOUT LEADER, 1 node(s) DOWN, 2 group(s) with a REPLICA DOWN, 1 group(s) with a MOVE HELD UP
 
 NODE            STATE  LEADS  PEER ADDRESS    ID        MEMORY
 10.0.0.1:7001*  up     1      10.0.0.1:17001  00000000  1.5 MB
@@ -484,22 +407,12 @@ a move from group 1 is tried again: group 2 has no leader now
     }
 
     #[test]
-    fn fewer_replicas_than_were_asked_for_are_not_all_well() {
-        let mut status = example();
-        (status.nodes[2].state, status.groups[2].leader) = (NodeState::Up, status.groups[1].leader.clone());
-        assert_eq!(verdict(&status), "2 group(s) with a REPLICA CATCHING UP");
-        status.groups.iter_mut().for_each(|group| group.replicas[2].voter = true);
-        assert_eq!(verdict(&status), "all well");
-        status.groups[1].replicas.pop();
-        assert_eq!(verdict(&status), "only 2 of 3 replicas");
-    }
-
-    #[test]
     fn a_group_that_has_lost_its_quorum_is_told_of_also_by_a_node_that_knows_no_voters() {
         let mut status = example();
         status.groups[1].replicas.remove(1);
         status.groups[1].replicas.iter_mut().for_each(|replica| replica.voter = false);
-        assert!(verdict(&status).starts_with("1 group(s) WITHOUT QUORUM"), "{}", verdict(&status));
+        let headline = Verdict::of(&status).headline();
+        assert!(headline.starts_with("1 group(s) WITHOUT QUORUM"), "{headline}");
         let row = group_row(&status.groups[1], &short_names(&status));
         assert_eq!(row.last().unwrap(), "10.0.0.1:7001, 10.0.0.3:7001 (?)");
     }

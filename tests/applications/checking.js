@@ -1,5 +1,6 @@
-// What BullMQ's checks share: the server's address, and waiting.
+// What the checks in JavaScript share: the server's address, connecting, and waiting.
 
+import { createRequire } from 'node:module';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 // Only ends a check that would otherwise hang. No check depends on how long something takes.
@@ -7,6 +8,12 @@ export const PATIENCE_MS = 120_000;
 
 if (!process.env.SERVER_PORT) throw new Error('SERVER_PORT is not set');
 export const address = { host: '127.0.0.1', port: Number(process.env.SERVER_PORT) };
+
+/** Connects with the release of node-redis that `library` depends on. */
+export function connectAs(library) {
+  const { createClient } = createRequire(import.meta.resolve(library))('redis');
+  return createClient({ socket: address }).connect();
+}
 
 /** The patience starts anew whenever `progress` returns a new value. */
 export async function until(condition, what, progress = () => 0) {

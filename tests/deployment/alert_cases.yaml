@@ -22,6 +22,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'kvorum_cluster_split{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_cluster_split{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumClusterSplit",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_memory_full{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_memory_full{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumMemoryFull",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_memory_awaited{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_memory_awaited{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumReplicaWaitsForMemory",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'kvorum_disk_full{job="kvorum-good"}', values: 0x90}
       - {series: 'kvorum_disk_full{job="kvorum-bad"}', values: 1x90}
     promql_expr_test:
@@ -109,14 +136,19 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'kvorum_memory_keyspace_bytes{job="kvorum-good"}', values: 99x90}
-      - {series: 'kvorum_memory_max_bytes{job="kvorum-good"}', values: 100x90}
-      - {series: 'kvorum_keys_evicted_total{job="kvorum-good"}', values: 0+1x90}
-      - {series: 'kvorum_memory_keyspace_bytes{job="kvorum-bad"}', values: 99x90}
-      - {series: 'kvorum_memory_max_bytes{job="kvorum-bad"}', values: 100x90}
-      - {series: 'kvorum_keys_evicted_total{job="kvorum-bad"}', values: 0x90}
+      - {series: 'kvorum_memory_nearly_full{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_memory_nearly_full{job="kvorum-bad"}', values: 1x90}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="KvorumMemoryNearlyFull",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_search_suspended{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_search_suspended{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumIndexSuspended",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
 

@@ -44,7 +44,8 @@ def provisioned_board(services):
 def check(network):
     environment = os.environ | {"KVORUM_REQUIREPASS": PASSWORD}
     services = yaml.safe_load(run("docker-compose", "-f", CONF / "compose.yaml", "config", env=environment))["services"]
-    ok("compose: docker-compose accepts the file")
+    assert [int(service["mem_limit"]) for service in services.values() if "build" in service] == [1 << 30] * 3
+    ok("compose: docker-compose accepts the file, which limits each node's memory")
 
     start(network, "prometheus", services["prometheus"])
     nodes = [start(network, name, service) for name, service in services.items() if "build" in service]

@@ -95,6 +95,12 @@ def check_stopping(objects: Objects, shutdown_seconds: int) -> None:
     assert nodes["spec"]["terminationGracePeriodSeconds"] > int(hook_seconds) + shutdown_seconds
 
 
+def check_memory(objects: Objects, maxmemory: str | None) -> None:
+    (container,) = pod_templates(objects)[0]["spec"]["containers"]
+    assert container["resources"]["limits"] == {"memory": "2Gi"}
+    assert {entry["name"]: entry.get("value") for entry in container["env"]}.get("KVORUM_MAXMEMORY") == maxmemory
+
+
 def check_monitoring(objects: Objects) -> None:
     monitor = objects["PodMonitor", "kvorum"]["spec"]
     assert monitor["selector"]["matchLabels"] == objects["Service", "kvorum"]["spec"]["selector"]
@@ -119,5 +125,12 @@ def check(network: Network) -> None:
     (manifests / "password").write_text(PASSWORD)
     check_stopping(everything, shutdown_seconds=100)
     check_stopping(render(MINIMAL), shutdown_seconds=10)
-    check_stopping(read_objects(run("kubectl", "kustomize", manifests)), shutdown_seconds=10)
+    kustomized = read_objects(run("kubectl", "kustomize", manifests))
+    check_stopping(kustomized, shutdown_seconds=10)
     ok("helm and manifests: the Services and the disruption budget select the nodes, which get the time to stop")
+    # A default of 0 would take the limit from the nodes of release 0.4 during a rolling upgrade.
+    for objects in kustomized, render(MINIMAL), render(MINIMAL | {"memory": {"maxmemory": None}}):
+        check_memory(objects, None)
+    for value in "60%", "1gb", 100_000_000, 0:
+        check_memory(render(MINIMAL | {"memory": {"maxmemory": value}}), str(value))
+    ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")

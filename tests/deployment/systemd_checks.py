@@ -1,11 +1,12 @@
 """Verifies the units in conf/systemd, and runs their commands, with a notification socket like systemd's."""
 
 import configparser
+import re
 import shlex
 import socket
 from string import Template
 
-from checking import CONF, PASSWORD, WAIT_SECONDS_MAX, client, ok, run
+from checking import CONF, PASSWORD, ROOT, WAIT_SECONDS_MAX, client, ok, run
 from containers import Container, Network
 
 USER = "999:999"
@@ -45,12 +46,46 @@ def check_backups(network: Network, node: Container) -> None:
     ok("systemd: a good backup replaces the oldest, and a failed one deletes nothing")
 
 
+def settings_of_manual(first_key: str) -> str:
+    manual = (ROOT / "docs/operate/deployment.md").read_text()
+    (settings,) = re.findall(f"```toml\n({first_key} = .*?)```", manual, re.DOTALL)
+    return str(settings).replace("secret", PASSWORD)
+
+
+def check_proxy(network: Network, node: Container, supervisor: socket.socket) -> None:
+    service = verified(network, "kvorum-proxy.service")["Service"]
+    settings = network.volume("proxy-settings", USER)
+    text = re.sub(r"\[.*\]", f'["{node.address}:6379"]', settings_of_manual("join"))
+    (settings / "proxy.toml").write_text(text + 'bind = "0.0.0.0"\n')
+    mounts = {"/etc/kvorum": settings, "/run/notify": network.directory / "notify"}
+    command = shlex.split(service["ExecStart"])
+    proxy = Container(network, "proxy", command, {"NOTIFY_SOCKET": "/run/notify"}, USER, mounts)
+    assert service["Type"] == "notify" and b"READY=1" in supervisor.recv(4096)
+    assert client(proxy.address, 6379).get("starts") == "2"
+    proxy.stop()
+    ok("systemd: a proxy with the manual's settings serves once it has reported its start")
+
+
+def check_hidden_units(network: Network) -> None:
+    units, ours = network.volume("units", USER), {unit.name for unit in (CONF / "systemd").iterdir()}
+    for name in [*ours, "kvorum-exporter.service", "kvorum.service.bak"]:
+        (units / name).touch()
+    mounts = {"/etc/systemd/system": units, "/etc/kvorum": network.volume("no-settings", USER)}
+    mounts["/postinst"] = CONF / "package/debian/postinst"
+    script = Container(network, "postinst", ["sh", "/postinst", "configure", "0.4.0-1"], {}, USER, mounts)
+    assert script.process.wait(WAIT_SECONDS_MAX) == 0
+    assert set(re.findall(r"([^/]+) hides", (network.directory / "postinst.log").read_text())) == ours
+    ok("systemd: the package warns of the units that hide its own, and of no others")
+
+
 def check(network):
+    check_hidden_units(network)
     service = verified(network, "kvorum.service")["Service"]
     command = shlex.split(service["ExecStart"])
 
     settings, path = network.volume("settings", USER), network.directory / "notify"
-    (settings / "kvorum.toml").write_text(f'bind = "0.0.0.0"\nrequirepass = "{PASSWORD}"\n')
+    alone = re.sub("(bind|initial-cluster) = .*", "", settings_of_manual("bind"))
+    (settings / "kvorum.toml").write_text(alone + 'bind = "0.0.0.0"\nannounce-host = "machine"\n')
     supervisor = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     supervisor.bind(str(path))
     supervisor.settimeout(WAIT_SECONDS_MAX)
@@ -65,7 +100,9 @@ def check(network):
         node = start()
         assert service["Type"] == "notify" and b"READY=1" in supervisor.recv(4096)
         assert client(node.address, 6379).incr("starts") == starts
+        assert client(node.address, 6379).info()["redis_mode"] == "standalone"
         if starts == 2:
+            check_proxy(network, node, supervisor)
             check_backups(network, node)
         node.stop()
     ok("systemd: the node serves once it has reported its start, stops on SIGTERM and keeps its data")

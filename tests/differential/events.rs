@@ -1,9 +1,9 @@
 //! Keyspace notifications: both servers must publish the same events, in the same order, for the same commands.
 
-use super::Request;
-use super::oracle::Version::{self, Redis, Valkey};
-use super::reply::{Reply, show};
-use crate::cluster::harness::Connection;
+use crate::harness::Connection;
+use crate::harness::oracle::Version::{self, Redis, Valkey};
+use crate::harness::random_commands::reply::{Reply, show};
+use crate::harness::random_commands::template::Request;
 
 /// Older oracles name or order some events differently.
 const SINCE: &[Version] = &[Redis(7, 4), Valkey(9, 0)];

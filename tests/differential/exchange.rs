@@ -1,13 +1,13 @@
 //! DUMP on one server and RESTORE on the other, both ways, for every type and every encoding that the oracle writes.
 
-use super::cases::{Pool, with_shortest_digits, without_idle_times, without_unused_fields};
-use super::oracle::Oracle;
-use super::oracle::Version::{self, Redis, Valkey};
-use super::reply::{Compare, Reply, exact, unordered, unordered_pairs};
-use super::template::Templates;
-use crate::cluster::harness::{Cluster, Connection};
-use crate::faults::random::Random;
-use crate::length::ByLength;
+use crate::harness::length::ByLength;
+use crate::harness::oracle::Oracle;
+use crate::harness::oracle::Version::{self, Redis, Valkey};
+use crate::harness::random::Random;
+use crate::harness::random_commands::cases::{Pool, with_shortest_digits, without_idle_times, without_unused_fields};
+use crate::harness::random_commands::reply::{Compare, Reply, exact, unordered, unordered_pairs};
+use crate::harness::random_commands::template::Templates;
+use crate::harness::{Cluster, Connection};
 
 const ROUNDS: ByLength<usize> = ByLength { short: 2, long: 8 };
 const ALL: &[Version] = &[Redis(7, 0), Valkey(7, 2)];

@@ -2,7 +2,7 @@
 //! and a subscriber gets the same messages in the same order. They run at a leader, through a follower, through a proxy
 //! and with several groups. `KVORUM_DIFFERENTIAL_SEED` and `KVORUM_DIFFERENTIAL_COMMANDS` apply.
 //!
-//! Templates have the notation of `template.rs`, and in addition:
+//! Templates have the notation of `harness/random_commands/template.rs`, and in addition:
 //!
 //! | word | stands for |
 //! |---|---|
@@ -13,17 +13,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::cases::{FAMILIES, Pool};
-use super::oracle::Oracle;
-use super::reply::{Reply, exact};
-use super::template::Templates;
-use super::{Request, SEED, Servers, show_request};
-use crate::cluster::harness::{Cluster, Connection, Node, encode, eventually};
-use crate::cluster::plain_restarts::wait_linked;
-use crate::cluster::proxy::{start_proxy, wait_for_reply};
-use crate::faults::random::Random;
-use crate::length::ByLength;
-use crate::transfer::tools::{STEADY, WAIT};
+use super::servers::{SEED, Servers, show_request};
+use crate::harness::flags::STEADY;
+use crate::harness::length::ByLength;
+use crate::harness::membership::wait_linked;
+use crate::harness::oracle::Oracle;
+use crate::harness::proxies::start_proxy;
+use crate::harness::queries::wait_for_reply;
+use crate::harness::random::Random;
+use crate::harness::random_commands::cases::{FAMILIES, Pool};
+use crate::harness::random_commands::reply::{Reply, exact};
+use crate::harness::random_commands::template::{Request, Templates};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, encode, eventually};
 
 /// For each test, which divides them among its ways to the leader and the two protocols.
 const COMMAND_COUNT: ByLength<u64> = ByLength { short: 3_000, long: 9_000 };
@@ -198,7 +199,7 @@ fn start(group_count: usize) -> (Cluster, Node) {
     wait_linked(&cluster);
     wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
     let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
-    eventually(WAIT, status, || {
+    eventually(LONG_WAIT, status, || {
         let status: serde_json::Value = serde_json::from_str(&status()).expect("JSON");
         let groups = status["groups"].as_array().expect("groups");
         groups.iter().filter_map(|group| group["leader"].as_str()).collect::<BTreeSet<_>>().len() == group_count

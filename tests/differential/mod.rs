@@ -1,6 +1,7 @@
 //! The differential test: seeded random commands go to a Kvorum node and to a real Valkey or Redis, the *oracle*. The
 //! replies must agree, in RESP2 and in RESP3, and so must the keyspace notifications and the contents of all keys after
-//! each pipeline. To cover a new command, add its template to its family's file in `cases/`.
+//! each pipeline. To cover a new command, add its template to its family's file in
+//! `tests/harness/random_commands/cases/`.
 //!
 //! | variable | sets |
 //! |---|---|
@@ -10,49 +11,31 @@
 //! | `KVORUM_DIFFERENTIAL_COMMANDS` | the number of commands per family and protocol |
 //! | `KVORUM_DIFFERENTIAL_SECONDS` | instead of that number, the time per family and protocol |
 
-mod cases;
 mod events;
 mod exchange;
-pub mod load;
 mod mixed;
-pub mod oracle;
-mod reply;
 mod server;
-mod template;
+mod servers;
 mod wrapping;
 
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use self::cases::{BACKGROUND, FAMILIES, Family};
 use self::events::Subscribers;
-use self::oracle::{Oracle, Version};
-use self::reply::{Compare, Reply, SHOWN_ITEMS_MAX, exact, show, unordered};
-use self::template::Templates;
-use crate::cluster::harness::{Cluster, Connection, encode};
-use crate::faults::random::Random;
-use crate::length::ByLength;
+use self::servers::{SEED, Servers};
+use crate::harness::Cluster;
+use crate::harness::length::ByLength;
+use crate::harness::oracle::{Oracle, Version};
+use crate::harness::random::Random;
+use crate::harness::random_commands::cases::{BACKGROUND, Cases, FAMILIES, Family, known_templates};
+use crate::harness::random_commands::reply::Reply;
+use crate::harness::random_commands::template::{Request, Templates};
 
-const SEED: u64 = 1;
 const COMMAND_COUNT: ByLength<u64> = ByLength { short: 1_000, long: 6_000 };
 /// Commands are sent in pipelines of up to this many templates, so that reads also ride along behind writes.
 const PIPELINE_MAX: usize = 24;
 /// One template in so many comes from [`BACKGROUND`].
 const BACKGROUND_ONE_IN: usize = 24;
-/// A failure shows this many commands, which covers a pipeline.
-const HISTORY_MAX: usize = 30;
-
-type Request = Vec<Vec<u8>>;
-
-/// Kvorum and the oracle.
-struct Servers {
-    connections: [Connection; 2],
-    subscribers: Option<Subscribers>,
-    /// The last requests drawn from templates.
-    history: VecDeque<Request>,
-    /// The variables that repeat this run.
-    replay: String,
-}
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp2() {
@@ -126,83 +109,7 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64
 
 /// A family runs against each oracle that is the first to know one of its cases.
 fn runs_of<'a>(family: &'a Family, oracles: &'a [Oracle]) -> impl Iterator<Item = (&'a Family, &'a Oracle)> {
-    let first = |cases: &cases::Cases| Oracle::first_since(oracles, cases.since, &format!("{:?}", cases.templates));
+    let first = |cases: &Cases| Oracle::first_since(oracles, cases.since, &format!("{:?}", cases.templates));
     let ports: Vec<_> = family.cases.iter().filter_map(first).map(Oracle::port).collect();
     oracles.iter().filter(move |oracle| ports.contains(&oracle.port())).map(move |oracle| (family, oracle))
-}
-
-/// The templates that this oracle can answer.
-fn known_templates(family: &Family, oracle: Version) -> Vec<(&'static str, Compare)> {
-    let known = family.cases.iter().filter(|cases| oracle.is_at_least_one_of(cases.since));
-    known.flat_map(|cases| cases.templates.iter().map(|template| (*template, cases.compare))).collect()
-}
-
-impl Servers {
-    fn compare_pipeline(&mut self, pipeline: Vec<(Request, impl Fn(&mut Reply))>) {
-        self.send(&pipeline.iter().flat_map(|(request, _)| encode(request)).collect::<Vec<_>>());
-        for (request, compare) in pipeline {
-            self.receive(&request, compare);
-            if self.history.len() == HISTORY_MAX {
-                self.history.pop_front();
-            }
-            self.history.push_back(request);
-        }
-    }
-
-    fn compare_events(&mut self, requests: &[Request]) {
-        let Some(subscribers) = &mut self.subscribers else { return };
-        self.connections.iter_mut().for_each(|connection| drop(connection.call(&events::END).expect("answers")));
-        let [ours, theirs] = subscribers.receive(requests);
-        let same = ours.iter().zip(&theirs).take_while(|(ours, theirs)| ours == theirs).count();
-        assert!(
-            ours == theirs,
-            "replay with {}; the events differ for\n{}\nboth: {}\nthen Kvorum: {}\nthen the oracle: {}",
-            self.replay,
-            requests.iter().map(show_request).collect::<Vec<_>>().join("\n"),
-            ours[..same].join(", "),
-            ours[same..].join(", "),
-            theirs[same..].join(", "),
-        );
-    }
-
-    fn compare_contents(&mut self, family: &Family, templates: &mut Templates) {
-        let mut call = |template, key: &[u8], compare: Compare| {
-            let request = templates.expand(template, key);
-            self.send(&encode(&request));
-            self.receive(&request, compare)
-        };
-        for key in call("KEYS *", b"", unordered).items {
-            call("PEXPIRETIME $same", &key.text, exact);
-            let value_type = call("TYPE $same", &key.text, exact).text;
-            for (_, template, compare) in family.contents.iter().filter(|(name, ..)| name.as_bytes() == value_type) {
-                call(template, &key.text, *compare);
-            }
-        }
-    }
-
-    fn send(&mut self, bytes: &[u8]) {
-        self.connections.iter_mut().for_each(|connection| connection.send_raw(bytes).expect("sends"));
-    }
-
-    /// Reads both replies to `request`, which must agree.
-    fn receive(&mut self, request: &Request, compare: impl Fn(&mut Reply)) -> Reply {
-        let mut replies = self.connections.each_mut().map(|connection| Reply::read(connection.reader()));
-        replies.iter_mut().for_each(compare);
-        let [ours, theirs] = replies;
-        assert!(
-            ours == theirs,
-            "replay with {}; after\n{}\nthe replies differ to\n{}\nKvorum: {ours}\noracle: {theirs}\nfirst at {}",
-            self.replay,
-            self.history.iter().map(show_request).collect::<Vec<_>>().join("\n"),
-            show_request(request),
-            ours.first_difference(&theirs),
-        );
-        ours
-    }
-}
-
-fn show_request(request: &Request) -> String {
-    let shown: Vec<_> = request.iter().take(SHOWN_ITEMS_MAX).map(|word| show(word)).collect();
-    let rest = if request.len() > shown.len() { format!(" ..({} words)", request.len()) } else { String::new() };
-    shown.join(" ") + &rest
 }

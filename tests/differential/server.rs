@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use super::cases::Pool;
-use super::oracle::Oracle;
-use super::template::Templates;
-use crate::cluster::harness::{Cluster, Connection, Reply, eventually, free_ports};
-use crate::faults::random::Random;
+use crate::harness::oracle::Oracle;
+use crate::harness::random::Random;
+use crate::harness::random_commands::cases::Pool;
+use crate::harness::random_commands::template::Templates;
+use crate::harness::requests::call;
+use crate::harness::{Cluster, Connection, Reply, eventually, free_ports};
 
 const ROUNDS: usize = 100;
 /// What each client sends first. The first client sends the requests that are compared.
@@ -70,26 +71,22 @@ fn filters_of_clients_and_key_slots_select_what_valkeys_do() {
     let bus_port = free_ports(1)[0].to_string();
     let flags = ["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--cluster-databases", "16"];
     let Some(oracle) = Oracle::start_known("valkey-server", &flags) else { return };
-    say(&mut oracle.connect(), "CLUSTER ADDSLOTSRANGE 0 16383");
+    call(&mut oracle.connect(), "CLUSTER ADDSLOTSRANGE 0 16383");
     let cluster = Cluster::start(1, &[]);
-    let info = || say(&mut oracle.connect(), "CLUSTER INFO").text();
+    let info = || call(&mut oracle.connect(), "CLUSTER INFO").text();
     eventually(Duration::from_secs(60), info, || info().contains("state:ok"));
     let [ours, theirs] = [cluster.nodes[0].address().port(), oracle.port()].map(transcript);
     ours.iter().zip(&theirs).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
-}
-
-fn say(connection: &mut Connection, line: &str) -> Reply {
-    connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers")
 }
 
 /// The requests with their replies, in which clients are reduced to their names.
 fn transcript(port: u16) -> Vec<(String, Reply)> {
     let mut clients = CLIENTS.map(|lines| {
         let mut connection = Connection::open(port).expect("accepts");
-        lines.split("; ").for_each(|line| assert!(!matches!(say(&mut connection, line), Reply::Error(_)), "{line}"));
+        lines.split("; ").for_each(|line| assert!(!matches!(call(&mut connection, line), Reply::Error(_)), "{line}"));
         connection
     });
-    let id = say(&mut clients[0], "CLIENT ID").text();
+    let id = call(&mut clients[0], "CLIENT ID").text();
     let mut templates = Templates { pools: POOLS, random: Random::new(1) };
     let drawn = TEMPLATES.repeat(ROUNDS).into_iter().map(|template| templates.expand(template, b"@").join(&b' '));
     let last = [
@@ -100,7 +97,7 @@ fn transcript(port: u16) -> Vec<(String, Reply)> {
         "CLIENT LIST",
     ];
     let lines = drawn.map(|line| String::from_utf8(line).expect("text")).chain(last.map(String::from));
-    let run = |line: String| match say(&mut clients[0], &line.replace('@', &id)) {
+    let run = |line: String| match call(&mut clients[0], &line.replace('@', &id)) {
         list @ Reply::Bulk(_) if line.starts_with("CLIENT") => {
             (line, Reply::Simple(list.text().split(' ').filter(|word| word.starts_with("name=c")).collect()))
         }

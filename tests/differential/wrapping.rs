@@ -1,10 +1,11 @@
 //! Sends some pipelines as one transaction, and others through a script, command by command. A command must give the
 //! same reply and have the same effect there as on the oracle.
 
-use super::reply::{Compare, Reply, exact};
-use super::{Request, Servers};
-use crate::cluster::harness::encode;
-use crate::faults::random::Random;
+use super::servers::Servers;
+use crate::harness::encode;
+use crate::harness::random::Random;
+use crate::harness::random_commands::reply::{Compare, Reply, exact};
+use crate::harness::random_commands::template::Request;
 
 /// One pipeline in so many is a transaction, and as many go through [`SCRIPT`].
 const WRAPPED_ONE_IN: usize = 6;

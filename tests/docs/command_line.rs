@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use super::pages::{assert_current, escaped};
+use crate::harness::KVORUM;
 
 const INTRODUCTION: &str = "\
 # Command line
@@ -29,7 +30,7 @@ struct Page {
 }
 
 fn help(command: &str) -> String {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    let mut program = Command::new(KVORUM);
     program.arg0("kvorum").env_clear().args(command.split(' ').skip(1)).arg("--help");
     let output = program.output().expect("the binary runs");
     assert!(output.status.success(), "{command}: {output:?}");

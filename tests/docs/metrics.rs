@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::pages::{assert_current, escaped, files, read};
-use crate::cluster::harness::{Cluster, eventually};
-use crate::cluster::tls::setup::Site;
+use crate::harness::tls::Site;
+use crate::harness::{Cluster, eventually};
 
 const INTRODUCTION: &str = "\
 # Metrics

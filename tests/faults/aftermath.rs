@@ -7,11 +7,9 @@ use std::time::Duration;
 use super::bank::ClientKind;
 use super::moves::status;
 use super::nodes::{BULK_PREFIX, Nodes};
-use crate::cluster::harness::{Node, Reply};
-use crate::host::Stopwatch;
+use crate::harness::host::Stopwatch;
+use crate::harness::{LONG_WAIT, Node, Reply};
 
-/// For moves to finish or to be undone, and for nodes to agree.
-const WAIT: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 const KEY_SLOTS: i64 = 16384;
 
@@ -56,7 +54,7 @@ fn wait(check: Check<'_>) -> Option<String> {
                 println!("{told}");
                 return None;
             }
-            Err(trouble) if waited.is_over(WAIT) => return Some(trouble),
+            Err(trouble) if waited.is_over(LONG_WAIT) => return Some(trouble),
             Err(_) => std::thread::sleep(LOOK_PAUSE),
         }
     }

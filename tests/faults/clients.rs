@@ -14,9 +14,9 @@ use kvorum::slot::KeySlot;
 
 use super::bank::ClientKind;
 use super::history::{Answer, Call, Op, Outcome};
-use super::random::Random;
-use crate::cluster::harness::{Connection, Reply};
-use crate::length::ByLength;
+use crate::harness::length::ByLength;
+use crate::harness::random::Random;
+use crate::harness::{Connection, LIMIT, Reply, eventually};
 
 pub const CLIENTS: usize = 20;
 const ATTEMPTS: usize = 16;
@@ -99,9 +99,8 @@ impl Clients {
             current.0
         };
         let late = || self.shared.works_on.iter().any(|works_on| works_on.load(Ordering::Acquire) < number);
-        while late() && self.threads.iter().all(|thread| !thread.is_finished()) {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let have_turned = || !late() || self.threads.iter().any(|thread| thread.is_finished());
+        eventually(LIMIT, || "every client turns to the new keys".to_owned(), have_turned);
         // Calls on the new keys may be among them already; they wait for the next time.
         let keys: Vec<Arc<str>> = self.shared.keys.lock().expect("no panic under the lock").1.all().cloned().collect();
         let mut calls = self.shared.calls.lock().expect("no panic under the lock");

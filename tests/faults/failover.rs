@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use super::nodes::Nodes;
 use super::run::{Aftermath, Run, from_environment, seed};
 use super::schedule::Fault;
-use crate::cluster::harness::{Connection, Reply};
-use crate::host::VIOLATION;
+use crate::harness::host::VIOLATION;
+use crate::harness::{Connection, Reply};
 
 /// With the longest outage allowed: the figure in docs/reference/performance.md, plus room for a busy machine and a
 /// debug build.
@@ -24,10 +24,12 @@ const CAUSES: [(&str, Fault, Duration); 4] = [
     ("pause", Fault::PauseLeader, Duration::from_millis(2_500)),
     ("partition", Fault::LeaderAlone, Duration::from_millis(2_500)),
 ];
+
 /// What is promised, of the median where somebody asked for as many trials as tell: single ones also measure who else uses the machine.
 fn promised(fault: Fault) -> Duration {
     if fault.is_planned() { Duration::from_millis(100) } else { Duration::from_secs(1) }
 }
+
 const TELLING_TRIALS: usize = 20;
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
 

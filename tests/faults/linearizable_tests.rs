@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::history::{Answer, Call, Op, Outcome, Value};
 use super::linearizable::{Checker, Failure, lost_write};
-use super::random::Random;
+use crate::harness::random::Random;
 
 fn value(text: &str) -> Value {
     Some(text.as_bytes().into())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::moves::status;
 use super::nodes::Nodes;
 use super::run::from_environment;
-use crate::cluster::harness::{Node, Reply};
-use crate::host::Stopwatch;
+use crate::harness::host::Stopwatch;
+use crate::harness::{Node, Reply};
 
 /// Faults before it comes, and before it is told to go.
 const ROUNDS: usize = 4;
@@ -29,7 +29,7 @@ enum State {
     },
     /// It ends at an instant of its own.
     Leaving {
-        node: Node,
+        node: Box<Node>,
         since: Stopwatch,
     },
 }
@@ -75,7 +75,7 @@ impl Members {
                     assert!(log.contains(FAREWELL) && !log.contains("panicked at"), "{log}");
                     self.left += 1;
                     println!("          the fourth node has left after {:.1} s", since.elapsed().as_secs_f64());
-                    nodes.spare = Some(node);
+                    nodes.spare = Some(*node);
                     State::Away { rounds: 0 }
                 } else {
                     check_time(&since, "has not left yet", nodes)?;
@@ -133,7 +133,7 @@ fn dismiss(nodes: &mut Nodes) -> State {
         }
     }
     println!("          the fourth node is told to leave");
-    State::Leaving { node, since: Stopwatch::start() }
+    State::Leaving { node: Box::new(node), since: Stopwatch::start() }
 }
 
 /// It has taken its share: a voter of some group, and nothing is on its way to it.

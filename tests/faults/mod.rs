@@ -3,7 +3,9 @@
 mod aftermath;
 #[path = "../../src/simulation/bank/mod.rs"]
 mod bank;
+mod bank_run;
 mod clients;
+mod every_key;
 mod failover;
 mod history;
 mod linearizable;
@@ -15,7 +17,6 @@ mod net;
 mod nodes;
 mod plain;
 mod protected;
-pub mod random;
 mod report;
 mod run;
 mod schedule;

@@ -11,8 +11,8 @@ use kvorum::cluster::{ClusterStatus, MoveProgress, NodeState};
 
 use super::clients::{HotKeys, slot_of};
 use super::nodes::{FOUNDERS, Nodes};
-use super::random::Random;
-use crate::cluster::harness::{Connection, Reply, eventually};
+use crate::harness::random::Random;
+use crate::harness::{Connection, Reply, eventually};
 
 const META_GROUP: u32 = 0;
 /// A move of a slot that holds little takes a few times as long.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::bank::ClientKind;
 use super::net::{BadLink, Net};
-use crate::cluster::disks::Disk;
-use crate::cluster::harness::{Connection, Node, Reply, eventually, free_ports};
-use crate::cluster::shim::Shim;
+use crate::harness::disks::Disk;
+use crate::harness::shim::Shim;
+use crate::harness::{Connection, Node, Reply, eventually, free_ports};
 
 const PORT: u16 = 6379;
 pub const FOUNDERS: usize = 3;

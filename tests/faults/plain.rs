@@ -1,14 +1,14 @@
-//! The runs of `run.rs` and `transactions.rs` with `--cluster-enabled no`. Clients stay at their nodes, which forward
+//! The runs of `every_key.rs` and `transactions.rs` with `--cluster-enabled no`. Clients stay at their nodes, which forward
 //! their requests, and a MOVED is a violation.
 //!
 //! `cargo test` gives each workload one layout and a few faults. With `KVORUM_PLAIN_SECONDS`, each runs that long with
-//! one group and that long with several. The seed, kinds and flags are set as for `run.rs`.
+//! one group and that long with several. The seed, kinds and flags are set as for `every_key.rs`.
 
 use super::bank::ClientKind;
+use super::bank_run;
 use super::nodes::{Groups, Layout, Nodes};
 use super::run::{Run, from_environment, possible_kinds, seed};
 use super::schedule::{Fault, Schedule};
-use super::transactions;
 
 #[test]
 fn keys_are_linearizable_for_plain_clients() {
@@ -23,7 +23,7 @@ fn keys_are_linearizable_for_plain_clients() {
 #[test]
 fn transactions_scripts_and_queues_hold_for_plain_clients() {
     for (layout, seconds) in runs(Groups::One) {
-        transactions::prove(layout, &Fault::FORWARDING, seconds);
+        bank_run::prove(layout, &Fault::FORWARDING, seconds);
     }
 }
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::net::Net;
-use crate::cluster::absences::call_and_say_removed;
-use crate::cluster::harness::{Connection, Node, eventually};
-use crate::cluster::http_client::{Response, send};
+use crate::harness::http_client::{Response, send};
+use crate::harness::membership::call_and_say_removed;
+use crate::harness::{Connection, Node, eventually};
 
 const PORT: u16 = 6379;
 const READY_WAIT: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use super::linearizable::Failure;
 use super::moves::Moves;
 use super::nodes::FOUNDERS;
 use super::schedule::Fault;
-use crate::host::{STOLEN_PERCENT_MAX, VIOLATION};
+use crate::harness::host::{STOLEN_PERCENT_MAX, VIOLATION};
 
 /// More unknown outcomes would leave too much that nobody can be blamed for.
 const UNKNOWN_PERCENT_MAX: usize = 5;

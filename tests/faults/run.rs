@@ -1,7 +1,4 @@
-//! The runs: Kvorum, which must pass, and a Redis Cluster, which must not.
-//!
-//! `KVORUM_FAULT_SECONDS` is how long faults go on, `KVORUM_FAULT_SEED` repeats a schedule, `KVORUM_FAULT_KINDS` names the kinds
-//! to choose from, `KVORUM_FAULT_FLAGS` adds flags to every node's, `KVORUM_FAULT_CONTROL=1` runs the control. A seed fixes faults and commands, not what the scheduler makes of them.
+//! One run: clients and slot moves on real nodes, a fault in each round, and the judgement of what the clients saw.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,18 +9,15 @@ use super::bank::ClientKind;
 use super::clients::{CLIENTS, Clients, HotKeys, slot_of};
 use super::history::{Call, Outcome};
 use super::linearizable::{Checker, lost_write};
-use super::members::{self, Members};
+use super::members::Members;
 use super::moves::{Mover, Moves};
 use super::nodes::{FOUNDERS, Groups, Nodes};
-use super::random::Random;
 use super::report::{Report, has_two_leaders};
 use super::schedule::{Fault, SNAPSHOT_INSTALLED, Schedule};
-use crate::host::{Host, Stopwatch};
-use crate::length::ByLength;
+use crate::harness::holds_within;
+use crate::harness::host::{Host, Stopwatch};
+use crate::harness::random::Random;
 
-const DEFAULT_SECONDS: ByLength<u64> = ByLength { short: 15, long: 27 };
-/// A Redis Cluster has lost a write long before.
-const CONTROL_SECONDS: u64 = 120;
 /// Before a fault, and after it, for clients to work in peace.
 const CALM: Duration = Duration::from_millis(400);
 /// For every client to be served again, once nothing is broken any more.
@@ -46,49 +40,13 @@ pub struct Run {
     clients: Clients,
     mover: Option<Mover>,
     members: Members,
-    random: Random,
-    report: Report,
+    pub random: Random,
+    pub report: Report,
     /// Of every key that was ever hot, with the fault of its time.
     checkers: HashMap<Arc<str>, (Fault, Checker)>,
     rounds: u64,
     /// As the last judgement was made.
     host: Host,
-}
-
-#[test]
-fn every_key_is_linearizable_through_every_fault() {
-    let seed = seed();
-    let seconds = from_environment("KVORUM_FAULT_SECONDS").unwrap_or(DEFAULT_SECONDS.get());
-    // Who names the seconds gets a fourth node, and so another run.
-    let named = from_environment("KVORUM_FAULT_SECONDS").map(|seconds| format!(" KVORUM_FAULT_SECONDS={seconds}"));
-    println!("replay: KVORUM_FAULT_SEED={seed}{}", named.unwrap_or_default());
-    let nodes = if members::wanted() { Nodes::kvorum_with_spare() } else { Nodes::kvorum() };
-    let kinds = possible_kinds(&nodes, Groups::Several);
-    Run::new(nodes, seed).prove(Schedule::new(kinds), Groups::Several, seed, seconds);
-}
-
-#[test]
-fn the_control_finds_the_writes_that_a_redis_cluster_loses() {
-    if from_environment("KVORUM_FAULT_CONTROL") != Some(1) {
-        println!("skipped: KVORUM_FAULT_CONTROL=1 runs it");
-        return;
-    }
-    let seed = seed();
-    println!("replay: KVORUM_FAULT_SEED={seed}");
-    let nodes = Nodes::redis();
-    let kinds = Fault::CONTROL.into_iter().filter(|kind| kind.lacks(&nodes).is_none()).collect();
-    let mut run = Run::new(nodes, seed);
-    let mut schedule = Schedule::new(kinds);
-    let until = Instant::now() + Duration::from_secs(CONTROL_SECONDS);
-    // § Not until any violation: that stale reads are found does not prove that lost writes are.
-    while Instant::now() < until && run.report.keys_with_loss == 0 {
-        let fault = schedule.next(&mut run.random);
-        run.round(fault);
-        run.judge(fault);
-    }
-    let report = run.finish(Aftermath::Unknown);
-    println!("{report}\n{}", report.violations.join("\n\n"));
-    assert!(report.keys_with_loss > 0, "the check found no lost write in {CONTROL_SECONDS} s, so it proves nothing");
 }
 
 impl Run {
@@ -210,10 +168,7 @@ impl Run {
     /// So that each key's life has a move, too. On a busy machine that may take long, and long histories cannot be judged.
     fn move_every_slot(&mut self) {
         let Some(mover) = &self.mover else { return };
-        let waited = Stopwatch::start();
-        while mover.unmoved() > 0 && !waited.is_over(MOVE_PATIENCE) {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        holds_within(MOVE_PATIENCE, || mover.unmoved() == 0);
         self.report.slots_unmoved += mover.unmoved();
     }
 

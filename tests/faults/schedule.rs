@@ -6,10 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 use super::moves::{Roles, roles};
 use super::net::BadLink;
 use super::nodes::Nodes;
-use super::random::Random;
 use super::run::from_environment;
-use crate::cluster::harness::eventually;
-use crate::host::Stopwatch;
+use crate::harness::host::Stopwatch;
+use crate::harness::random::Random;
+use crate::harness::{eventually, holds_within};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -325,7 +325,7 @@ fn leave_behind(nodes: &mut Nodes, victim: usize) {
         );
         nodes.nodes[victim].start();
         nodes.wait_ready();
-        std::thread::sleep(SNAPSHOT_TIME);
+        holds_within(SNAPSHOT_TIME, || said(nodes, victim, SNAPSHOT_INSTALLED) > installed);
     }
 }
 

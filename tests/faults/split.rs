@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::moves::status;
 use super::nodes::Nodes;
-use crate::cluster::harness::{Connection, Node, Reply, eventually};
-use crate::host::VIOLATION;
+use crate::harness::host::VIOLATION;
+use crate::harness::{Connection, Node, Reply, eventually};
 
 const WAIT: Duration = Duration::from_secs(240);
 /// A write that finds no quorum is answered within 5 s.

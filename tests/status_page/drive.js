@@ -1,10 +1,10 @@
 // Drives the status page in headless Chromium while the nodes of a cluster are killed one by one.
-// tests/cluster/status_page.rs starts the three nodes and runs: node drive.js CHROMIUM NODES_AS_JSON
+// tests/cluster/monitoring/status_page.rs starts the three nodes and a proxy, and runs: node drive.js CHROMIUM NODES_AS_JSON
 
 import assert from 'node:assert/strict';
 import { chromium } from 'playwright-core';
 
-const [own, second, third] = JSON.parse(process.argv[3]);
+const [own, second, third, proxy] = JSON.parse(process.argv[3]);
 const browser = await chromium.launch({ executablePath: process.argv[2], args: ['--disable-gpu', '--disable-quic'] });
 const page = await browser.newPage();
 page.setDefaultTimeout(60_000);
@@ -23,6 +23,10 @@ async function showsAHealthyCluster() {
   await see('#summary', 'All 3 nodes are up');
   await seeState(third, 'up');
   await see('.chart:has(path) .reading', /\d .*B on all nodes/);
+  await see('.chart h2', 'Commit of a write');
+  await see(`#nodes tr:has-text("${third.address}") td:nth-child(7)`, /\d .iB/);
+  await see(`#proxies tr:has-text("${proxy.address}") .badge`, 'up');
+  await see('#proxy-clients', '1 client');
   const colors = await page.$$eval('.slot', (slots) => slots.map((slot) => getComputedStyle(slot).backgroundColor));
   assert.deepEqual([colors.length, new Set(colors).size], [1024, 3]);
   await page.locator('.chart svg').first().hover();
@@ -72,6 +76,7 @@ async function showsNodesGoingDown() {
   await see('#health.warn', `${third.address} is down`);
   process.kill(second.pid, 'SIGKILL');
   await see('#health.bad', 'No leader serves 1024 of the 1024 slots');
+  await see('#troubles li', 'is down (and 1 more)');
   assert.equal(await page.locator('.slot.unserved').count(), 1024);
 }
 

@@ -10,6 +10,9 @@ const LAYERS: &[(&str, u32)] = &[
     ("slot", 0),
     ("clock", 0),
     ("random", 0),
+    ("collections", 0),
+    ("task", 0),
+    ("hash_secret", 0),
     ("planted", 0),
     ("platform", 0),
     ("config", 0),
@@ -18,6 +21,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("protocol", 1),
     ("keyspace", 1),
     ("cluster", 1),
+    ("ledger", 1),
     ("tls", 1),
     ("rdb", 2),
     ("search", 2),
@@ -26,20 +30,22 @@ const LAYERS: &[(&str, u32)] = &[
     ("acl", 4),
     ("raft", 4),
     ("daemon", 4),
-    ("bootstrap", 5),
-    ("replication", 6),
-    ("rebalance", 7),
-    ("files", 7),
-    ("client", 8),
-    ("server", 8),
-    ("web", 9),
-    ("transfer", 9),
-    ("node", 10),
-    ("admin", 11),
-    ("simulation", 11),
-    ("fuzzing", 11),
-    ("main", 12),
-    ("lib", 12),
+    ("group", 5),
+    ("offline", 6),
+    ("bootstrap", 6),
+    ("replication", 7),
+    ("rebalance", 8),
+    ("files", 8),
+    ("client", 9),
+    ("server", 9),
+    ("web", 10),
+    ("transfer", 10),
+    ("node", 11),
+    ("admin", 12),
+    ("simulation", 12),
+    ("fuzzing", 12),
+    ("main", 13),
+    ("lib", 13),
 ];
 /// The layers inside a folder, from lowest to highest: its sub-folders and its loose files, without `.rs`. Each may
 /// import only from those before it. Test and fuzzing code may import from all of them and needs no entry.
@@ -56,20 +62,15 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "batch",
             "disk",
             "lease",
-            "outcomes",
-            "headroom",
-            "proposal",
             "log",
             "snapshot",
             "transport",
-            "indexing",
-            "state_machine",
-            "memory",
-            "group",
-            "offline",
+            "election",
+            "membership",
             "released",
         ],
     ),
+    ("group", &["outcomes", "credit", "proposal", "indexing", "state_machine", "memory", "proposer", "replica"]),
     (
         "replication",
         &[
@@ -108,6 +109,8 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "outline",
             "feed",
             "request",
+            "index_content",
+            "index_peak",
             "forecast",
             // Test builds check the bound of each op that is applied.
             "allocation_tests",
@@ -115,7 +118,6 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "op_run",
             "growth",
             "listing",
-            "index_content",
         ],
     ),
     (
@@ -145,7 +147,8 @@ const PURE_LAYER_MAX: u32 = 3;
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp", "hyper::"];
 /// This file only keeps released paths alive, and is the one place where a layer names higher ones.
 const RELEASED_PATHS: &str = "src/raft/released.rs";
-const IMPURE_EXCEPTIONS: &[&str] = &["platform", "tls", "workers"];
+const DATA_LAYERS: &[&str] = &["keyspace", "rdb", "search", "command", "script"];
+const IMPURE_EXCEPTIONS: &[&str] = &["ledger", "platform", "task", "tls", "workers"];
 
 fn layer(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)
@@ -294,13 +297,28 @@ fn the_lower_layers_know_no_tasks_sockets_or_files() {
 }
 
 #[test]
-fn openraft_appears_in_the_raft_folder_alone() {
+fn openraft_appears_in_three_folders_alone() {
+    let may_name_it = |source: &Source| ["raft", "group", "offline"].contains(&source.module());
     let mut offences = Vec::new();
-    for source in sources().iter().filter(|source| source.is_library() && source.module() != "raft") {
+    for source in sources().iter().filter(|source| source.is_library() && !may_name_it(source)) {
         let lines = source.code().filter(|(_, line)| line.contains("openraft::"));
         offences.extend(lines.map(|(number, _)| format!("{}:{number}", source.path)));
     }
-    assert_none("openraft stays behind src/raft.", &offences);
+    assert_none("openraft stays behind src/raft, src/group and src/offline.", &offences);
+}
+
+#[test]
+fn raft_imports_nothing_of_the_data() {
+    let mut offences = Vec::new();
+    for source in sources().iter().filter(|source| source.is_library() && source.module() == "raft") {
+        for import in imports(source).iter().filter(|import| DATA_LAYERS.contains(&import.path[0].as_str())) {
+            offences.push(format!("{}:{}: {}", source.path, import.line, import.path.join("::")));
+        }
+    }
+    assert_none(
+        "Entries and snapshots are bytes to src/raft. What knows their meaning belongs in src/group.",
+        &offences,
+    );
 }
 
 #[test]
@@ -331,13 +349,13 @@ fn the_layer_checks_find_each_kind_of_offence() {
         assert_eq!(inner_layer_offences(&file(path, text), "raft", &order).len(), count, "{path}: {text}");
     }
     for (path, text, count) in [
-        ("src/raft/group/a.rs", "use crate::raft::group::handle::Group;", 0),
-        ("src/raft/offline/a.rs", "use crate::raft::group::{Group, meta, meta::propose};", 0),
-        ("src/raft/offline/a.rs", "use crate::raft::group::{handle::Group};", 1),
-        ("src/raft/offline/a.rs", "use super::super::group::handle::Group;", 1),
-        ("src/raft/offline/a.rs", "use crate::raft::group::meta::ProposeError;", 1),
-        ("src/node.rs", "use crate::raft::group::Group;", 1),
-        ("bench/a.rs", "use kvorum::raft::group::Group;", 1),
+        ("src/group/replica/a.rs", "use crate::group::replica::handle::Group;", 0),
+        ("src/group/other/a.rs", "use crate::group::replica::{Group, meta, meta::propose};", 0),
+        ("src/group/other/a.rs", "use crate::group::replica::{handle::Group};", 1),
+        ("src/group/other/a.rs", "use super::super::replica::handle::Group;", 1),
+        ("src/group/other/a.rs", "use crate::group::replica::meta::ProposeError;", 1),
+        ("src/node.rs", "use crate::group::replica::Group;", 1),
+        ("bench/a.rs", "use kvorum::group::replica::Group;", 1),
     ] {
         assert_eq!(facade_offences(&file(path, text)).len(), count, "{path}: {text}");
     }

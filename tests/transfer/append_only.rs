@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use super::copies::{assert_equal, say};
-use super::following::commands;
-use super::sample::fill;
-use super::tools::{WAIT, fail, rdb, start_oracle, string_record, succeed};
-use crate::cluster::harness::{Cluster, eventually};
-use crate::differential::load::send_round;
+use crate::harness::copies::{assert_equal, say};
+use crate::harness::random_commands::load::send_round;
+use crate::harness::requests::commands;
+use crate::harness::sample::fill;
+use crate::harness::transfer::{fail, rdb, start_oracle, string_record, succeed};
+use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 #[test]
 fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import() {
@@ -22,7 +22,7 @@ fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import(
         fill(redis);
         say(redis, &format!("SAVE;CONFIG SET aof-use-rdb-preamble {preamble} aof-timestamp-enabled yes;BGREWRITEAOF"));
         (0..15).for_each(|round| send_round(redis, source.version(), round));
-        eventually(WAIT, || "the rewrite".to_owned(), || say(redis, "INFO").contains("aof_rewrite_in_progress:0"));
+        eventually(LONG_WAIT, || "the rewrite".to_owned(), || say(redis, "INFO").contains("aof_rewrite_in_progress:0"));
         // Without a preamble, the file cannot express a pending entry that has been deleted.
         assert_eq!(say(redis, "DEBUG LOADAOF"), "OK");
         cluster.nodes[0].flags.extend(flags.map(str::to_owned));

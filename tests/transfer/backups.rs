@@ -9,16 +9,17 @@ use std::process::Command;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::sample::{LIBRARY, ask, assert_same, contents, fill};
-use super::tools::{STEADY, WAIT, backed_up, fail, keys_in, rdb, string_record, succeed};
-use crate::cluster::harness::{Cluster, Connection, Node, eventually};
-use crate::cluster::moves::{place, start_move, wait_moved};
-use crate::host::VIOLATION;
+use crate::harness::flags::STEADY;
+use crate::harness::host::VIOLATION;
+use crate::harness::moves::{place, start_move, wait_moved};
+use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill};
+use crate::harness::transfer::{backed_up, fail, keys_in, rdb, string_record, succeed};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually};
 
 /// Sends SYNC, and reads up to the first byte of the file. Returns the end mark too.
 fn begin_sync(node: &Node) -> (Connection, String) {
     let (mut connection, mut line) = (node.connect(), String::new());
-    connection.set_timeout(WAIT);
+    connection.set_timeout(LONG_WAIT);
     ask(&mut connection, "REPLCONF capa eof rdb-only 1");
     connection.send(&["SYNC"]).and_then(|()| connection.reader().read_line(&mut line)).expect("it answers");
     (connection, line.trim().trim_start_matches("$EOF:").to_owned())
@@ -148,12 +149,12 @@ fn save_and_bgsave_write_dbfilename_and_replace_no_foreign_file() {
     let (node, connection) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
     let directory = std::path::PathBuf::from(ask(connection, "CONFIG GET dir").items()[1].text());
     let (info, started) = (|| node.ask(&["INFO", "persistence"]).text(), ask(connection, "LASTSAVE").text());
-    eventually(WAIT, info, || node.ask(&["TIME"]).items()[0].text() > started);
+    eventually(LONG_WAIT, info, || node.ask(&["TIME"]).items()[0].text() > started);
     assert_eq!(ask(connection, "LASTSAVE").text(), started);
     for (command, reply) in [("SAVE", "OK"), ("BGSAVE SCHEDULE", "Background saving started")] {
         node.ask(&["SET", "key", command]);
         assert_eq!(ask(connection, command).text(), reply);
-        eventually(WAIT, info, || info().contains("rdb_bgsave_in_progress:0"));
+        eventually(LONG_WAIT, info, || info().contains("rdb_bgsave_in_progress:0"));
         assert_eq!(keys_in(&fs::read(directory.join("first.rdb")).unwrap())["key"], command);
     }
     assert!(info().contains("rdb_saves:2") && info().contains("rdb_last_bgsave_status:ok"));

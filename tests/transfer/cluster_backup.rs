@@ -4,8 +4,9 @@ use std::fs;
 use std::io::{BufRead, Read};
 use std::process::Command;
 
-use super::tools::{STEADY, WAIT, keys_in};
-use crate::cluster::harness::{Cluster, Node, eventually};
+use crate::harness::flags::STEADY;
+use crate::harness::transfer::keys_in;
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
 
 /// Three nodes, and their keys in ascending order.
 fn filled() -> (Cluster, Vec<String>) {
@@ -48,7 +49,7 @@ fn a_failover_between_two_files_loses_no_key_and_a_replica_gets_no_file() {
         let mark = head.trim_end().strip_prefix("$EOF:").expect(&head);
         connection.reader().read_to_end(&mut file).unwrap();
         saved.extend(keys_in(file.strip_suffix(mark.as_bytes()).unwrap()).into_keys());
-        eventually(WAIT, || "a failover".into(), || cluster.nodes[0].ask(&["CLUSTER", "FAILOVER"]).text() == "OK");
+        eventually(LONG_WAIT, || "a failover".into(), || cluster.nodes[0].ask(&["CLUSTER", "FAILOVER"]).text() == "OK");
     }
     saved.sort();
     assert_eq!(saved, keys);

@@ -1,9 +1,10 @@
 //! `kvorum migrate` from a real server.
 
-use super::copies::{PLAIN, assert_equal, await_copy, await_info, follow, say, url};
-use super::sample::fill;
-use super::tools::{STEADY, fail, kvorum, start_oracle, succeed};
-use crate::cluster::harness::Cluster;
+use crate::harness::Cluster;
+use crate::harness::copies::{assert_equal, await_copy, await_info, follow, say, url};
+use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::sample::fill;
+use crate::harness::transfer::{fail, kvorum, start_oracle, succeed};
 
 #[test]
 fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {

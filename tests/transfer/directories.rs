@@ -1,28 +1,18 @@
 //! `kvorum backup --data-dir` after a lost quorum, and on damaged directories.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use kvorum::slot::KeySlot;
 
-use super::sample::{ask, assert_same, contents, fill};
-use super::tools::{STEADY, WAIT, directories_of, keys_in, recover, seeded, succeed};
-use crate::cluster::harness::{Cluster, Node, eventually};
-use crate::host::VIOLATION;
-use crate::length::ByLength;
-
-pub const SMALL_FILES: &[&str] = &["--log-segment-bytes", "1mb", "--log-bytes-max", "1mb"];
-const PLAIN: &[&str] = &["--cluster-enabled", "no"];
-
-fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let read = |path: PathBuf| match fs::read(&path) {
-        Ok(bytes) => BTreeMap::from([(path, bytes)]),
-        Err(_) => files_in(&path),
-    };
-    fs::read_dir(directory).expect("a directory").flat_map(|file| read(file.expect("a file").path())).collect()
-}
+use crate::harness::flags::{PLAIN, SMALL_FILES, STEADY};
+use crate::harness::host::VIOLATION;
+use crate::harness::length::ByLength;
+use crate::harness::sample::{ask, assert_same, contents, fill};
+use crate::harness::snapshots::files_in;
+use crate::harness::transfer::{directories_of, keys_in, recover, seeded, succeed};
+use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually};
 
 #[test]
 fn the_only_survivor_gives_its_keys_functions_and_users_to_a_new_cluster() {
@@ -59,15 +49,15 @@ fn a_write_of_a_deposed_leader_is_left_out_before_and_after_its_truncation() {
     connections.iter_mut().for_each(|connection| connection.send(&["INCR", "uncommitted"]).unwrap());
     let names = |directories: &[&Path]| keys_in(&recover(directories, &[]).unwrap().0).into_keys().collect::<Vec<_>>();
     let deposed = cluster.nodes[0].directory.clone();
-    eventually(WAIT, || "the leader logs a write".into(), || names(&[&deposed]) == ["uncommitted"]);
+    eventually(LONG_WAIT, || "the leader logs a write".into(), || names(&[&deposed]) == ["uncommitted"]);
 
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     let is_written = || cluster.client().call(&["SET", "key", "v"]).is_ok_and(|reply| reply.text() == "OK");
-    eventually(WAIT, || "a new leader".into(), is_written);
+    eventually(LONG_WAIT, || "a new leader".into(), is_written);
     assert_eq!(names(&directories_of(&cluster)), ["key"]);
     cluster.nodes[0].start();
-    eventually(WAIT, || "the truncation".into(), || names(&[&deposed]) == ["key"]);
+    eventually(LONG_WAIT, || "the truncation".into(), || names(&[&deposed]) == ["key"]);
 }
 
 #[test]
@@ -93,7 +83,7 @@ fn slots_can_be_chosen_and_those_without_data_are_named() {
         assert!(error.contains(expected), "{flags:?}: {error}");
     }
     let backup = |words: &[&Path]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+        let mut command = Command::new(KVORUM);
         command.args(["backup", "--data-dir"]).args(words).output().unwrap()
     };
     let saved = cluster.directory().join("saved.rdb");
@@ -117,7 +107,7 @@ fn a_bad_byte_in_the_last_write_costs_that_write_alone() {
         }
     }
     node.start();
-    eventually(WAIT, || "the start fails".into(), || node.has_ended());
+    eventually(LONG_WAIT, || "the start fails".into(), || node.has_ended());
     assert!(node.log().contains("kvorum backup FILE --data-dir DIR"), "{}", node.log());
     let (file, report) = recover(&[&node.directory], &[]).unwrap();
     assert!(keys_in(&file).into_keys().eq(["first"]) && report.contains("the log is damaged"), "{report}");
@@ -128,7 +118,7 @@ fn a_snapshot_without_its_log_comes_with_a_warning() {
     let mut cluster = Cluster::start(1, SMALL_FILES);
     let node = &mut cluster.nodes[0];
     node.ask(&["SET", "key", &"x".repeat(2 << 20)]);
-    eventually(WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
     node.kill();
     fs::remove_dir_all(node.directory.join("log")).unwrap();
     let report = recover(&[&node.directory], &[]).map_or_else(|error| error, |(_, report)| report);
@@ -151,7 +141,7 @@ fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
             let (key, value) = write_of(step);
             ask(&mut connection, &format!("MSET {key} {value} count {step}"));
             if step == 90 {
-                eventually(WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
+                eventually(LONG_WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
             }
         }
         assert_eq!(node.stop(), Some(0));

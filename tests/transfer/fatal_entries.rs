@@ -8,9 +8,9 @@ use std::process::Command;
 use kvorum::slot::KeySlot;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::sample::ask;
-use super::tools::{WAIT, keys_in};
-use crate::cluster::harness::{Cluster, Node, eventually};
+use crate::harness::sample::ask;
+use crate::harness::transfer::keys_in;
+use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually};
 
 const ACCUSATION: &str = "times while applying entry";
 /// The fatal write's key, which must neither break the log line nor reach the shell.
@@ -26,7 +26,7 @@ fn die(node: &mut Node, halt: &Path) {
     let _ = fs::remove_file(&reached);
     node.start();
     let pid = Pid::from_raw(node.pid().cast_signed());
-    eventually(WAIT, || node.log(), || reached.exists());
+    eventually(LONG_WAIT, || node.log(), || reached.exists());
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
     let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.trim().strip_suffix(" kB")?.parse().ok());
     let used_kb: u64 = size.expect("a size");
@@ -34,7 +34,7 @@ fn die(node: &mut Node, halt: &Path) {
     prlimit(pid, Resource::As, Rlimit { current: limit, maximum: limit }).expect("limits");
     prlimit(pid, Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).expect("limits");
     fs::remove_file(halt).expect("removes");
-    assert_eq!(node.wait(WAIT), None, "{}", node.log());
+    assert_eq!(node.wait(LONG_WAIT), None, "{}", node.log());
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_i
     cluster.wait_ready();
     let (node, mut expected) = (&mut cluster.nodes[0], BTreeMap::new());
     let connection = &mut node.connect();
-    connection.set_timeout(WAIT);
+    connection.set_timeout(LONG_WAIT);
     for key in (0..50).map(|number| format!("{{a}}{number}")) {
         ask(connection, &format!("SET {key} before"));
         expected.insert(key, "before".to_owned());
@@ -80,16 +80,16 @@ fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_i
     assert!(named.contains("died 2 times") && named.contains(&command), "{named}");
 
     let line = log.lines().find_map(|line| line.split_once("into a new cluster, run: ")).expect(&log).1;
-    let programs = Path::new(env!("CARGO_BIN_EXE_kvorum")).parent().unwrap();
+    let programs = Path::new(KVORUM).parent().unwrap();
     let output = Command::new("/bin/sh").args(["-c", line]).env("PATH", programs).current_dir(&place).output().unwrap();
     assert!(output.status.success() && !String::from_utf8_lossy(&output.stdout).contains("Warning"), "{output:?}");
     assert_eq!(keys_in(&fs::read(place.join("saved.rdb")).unwrap()), expected, "{line}");
 
     node.start();
-    eventually(WAIT, || node.log(), || node.ask(&["GET", "{a}1"]).text() == "after");
+    eventually(LONG_WAIT, || node.log(), || node.ask(&["GET", "{a}1"]).text() == "after");
     node.kill();
     let said_bytes = node.log().len();
     node.start();
-    eventually(WAIT, || node.log(), || node.is_ready());
+    eventually(LONG_WAIT, || node.log(), || node.is_ready());
     assert!(!node.log()[said_bytes..].contains(ACCUSATION), "the entry has been applied");
 }

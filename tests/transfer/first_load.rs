@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::following::commands;
-use super::sample::{LIBRARY, ask, assert_same, contents, fill};
-use super::tools::{WAIT, rdb, rdb_string, start_oracle, string_record};
-use crate::cluster::harness::{Cluster, Connection, Node, Reply, eventually};
+use crate::harness::requests::commands;
+use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill};
+use crate::harness::transfer::{rdb, rdb_string, start_oracle, string_record};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, eventually};
 
 /// A node that is not started, with a redis.conf that ends in `lines`, beside `dump`.
 fn prepare(lines: &str, dump: &[u8]) -> Cluster {
@@ -25,7 +25,7 @@ fn records(count: usize) -> Vec<u8> {
 
 fn start(node: &mut Node) {
     node.start();
-    eventually(WAIT, || node.log(), || node.ask_http("/readyz").starts_with("HTTP/1.0 200"));
+    eventually(LONG_WAIT, || node.log(), || node.ask_http("/readyz").starts_with("HTTP/1.0 200"));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn maxmemory_applies_once_the_dump_is_loaded() {
     let node = &mut cluster.nodes[0];
     start(node);
     assert!(node.log().contains("exceed maxmemory"), "{}", node.log());
-    eventually(WAIT, || node.log(), || matches!(node.ask(&["DBSIZE"]), Reply::Integer(1..11_000)));
+    eventually(LONG_WAIT, || node.log(), || matches!(node.ask(&["DBSIZE"]), Reply::Integer(1..11_000)));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
     let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
     let segment_count = || fs::read_dir(directory.join("kvorum-data/log")).map_or(0, Iterator::count);
     node.start();
-    eventually(WAIT, || node.log(), || segment_count() > 4 || node.log().contains("loaded 100,000"));
+    eventually(LONG_WAIT, || node.log(), || segment_count() > 4 || node.log().contains("loaded 100,000"));
     let reply = node.connect().call(&["DBSIZE"]).unwrap().text();
     assert!(reply.starts_with("LOADING") || reply == "100000", "{reply}");
     node.kill();
@@ -90,13 +90,13 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
     println!("expecting {expected} keys");
     fs::write(directory.join("dump.rdb"), rdb(&records(5000))).unwrap();
     node.start();
-    eventually(WAIT, || node.log(), || Connection::open(node.port).is_ok());
+    eventually(LONG_WAIT, || node.log(), || Connection::open(node.port).is_ok());
     let (mut client, mut reply) = (node.connect(), String::new());
     let has_loaded = || {
         reply = client.call(&["DBSIZE"]).unwrap().text();
         !reply.starts_with("LOADING")
     };
-    eventually(WAIT, || node.log(), has_loaded);
+    eventually(LONG_WAIT, || node.log(), has_loaded);
     assert_eq!(reply, expected.to_string());
 }
 
@@ -114,7 +114,7 @@ fn data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
         fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, &file)).unwrap();
         for _ in 0..2 {
             node.start();
-            assert!(node.wait(WAIT) == Some(1) && node.log().contains(advice), "{}", node.log());
+            assert!(node.wait(LONG_WAIT) == Some(1) && node.log().contains(advice), "{}", node.log());
         }
         assert_eq!(fs::read(&path).unwrap(), file);
         fs::remove_file(path).unwrap();
@@ -150,7 +150,7 @@ fn clients_can_log_in_during_the_load_and_info_tells_them_when_it_is_over() {
     assert!(say(&["AUTH", "overridden"]).starts_with("WRONGPASS"));
     assert!(say(&["HELLO", "2", "AUTH", "default", "right"]).contains("proto 2"));
     assert_eq!(say(&["SELECT", "0"]), "OK");
-    eventually(WAIT, || node.log(), || say(&["INFO"]).contains("\nloading:0"));
+    eventually(LONG_WAIT, || node.log(), || say(&["INFO"]).contains("\nloading:0"));
     assert_eq!(say(&["DBSIZE"]), "50000");
 }
 
@@ -159,14 +159,14 @@ fn the_marker_of_another_nodes_load_erases_nothing() {
     let (mut failed, mut other) = (prepare("", b"REDIS0011"), prepare("", &rdb(b"")));
     let [stale, marker] = [&failed, &other].map(|cluster| cluster.directory().join("kvorum-data/first-load"));
     failed.nodes[0].start();
-    assert_eq!(failed.nodes[0].wait(WAIT), Some(1));
+    assert_eq!(failed.nodes[0].wait(LONG_WAIT), Some(1));
     let node = &mut other.nodes[0];
     start(node);
     assert_eq!(node.ask(&["SET", "k", "v"]).text(), "OK");
     node.kill();
     fs::copy(stale, &marker).unwrap();
     node.start();
-    assert!(node.wait(WAIT) == Some(1) && node.log().contains("into an empty directory"), "{}", node.log());
+    assert!(node.wait(LONG_WAIT) == Some(1) && node.log().contains("into an empty directory"), "{}", node.log());
     fs::remove_file(marker).unwrap();
     start(node);
     assert_eq!(node.ask(&["GET", "k"]).text(), "v");
@@ -186,7 +186,7 @@ fn flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_start(
         }
         node.flags.extend(["--dir".to_owned(), directory.display().to_string()]);
         node.start();
-        assert_eq!(node.wait(WAIT), Some(1), "{}", node.log());
+        assert_eq!(node.wait(LONG_WAIT), Some(1), "{}", node.log());
         let log = node.log();
         assert!(
             log.contains("appendonly.aof, or --appendonly no") && log.contains("dump.rdb") == dump.is_some(),

@@ -3,11 +3,13 @@
 use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
-use super::copies::{PLAIN, await_copy, await_info, follow, say};
-use super::sample::{assert_same, contents, fill, fill_collections};
-use super::tools::{STEADY, WAIT, fail, rdb, start_oracle, string_record, succeed};
-use crate::cluster::harness::{Cluster, Node, encode, eventually, free_ports, read_reply};
-use crate::cluster::tls::setup::Site;
+use crate::harness::copies::{await_copy, await_info, follow, say};
+use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::requests::commands;
+use crate::harness::sample::{assert_same, contents, fill, fill_collections};
+use crate::harness::tls::Site;
+use crate::harness::transfer::{fail, rdb, start_oracle, string_record, succeed};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually, free_ports, read_reply};
 
 const ID: &str = "0123456789012345678901234567890123456789";
 
@@ -27,7 +29,7 @@ impl Link {
         let mut socket = None;
         listener.set_nonblocking(true).expect("an open socket");
         eventually(
-            WAIT,
+            LONG_WAIT,
             || "a connection".to_owned(),
             || {
                 socket = listener.accept().ok();
@@ -35,7 +37,7 @@ impl Link {
             },
         );
         let (socket, _) = socket.expect("an open socket");
-        socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(WAIT))).expect("an open socket");
+        socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(LONG_WAIT))).expect("an open socket");
         let mut link = Self { socket: BufReader::new(socket), offset };
         loop {
             let request = read_reply(&mut link.socket).expect("a request").text();
@@ -69,12 +71,12 @@ impl Link {
         self.write(&commands(lines));
         self.offset += commands(lines).len();
         let expected = format!("REPLCONF ACK {}", self.offset);
-        eventually(WAIT, || expected.clone(), || read_reply(&mut self.socket).expect("a request").text() == expected);
+        eventually(
+            LONG_WAIT,
+            || expected.clone(),
+            || read_reply(&mut self.socket).expect("a request").text() == expected,
+        );
     }
-}
-
-pub fn commands(lines: &str) -> Vec<u8> {
-    lines.split(';').flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>())).collect()
 }
 
 fn follow_scripted(node: &Node) -> TcpListener {
@@ -96,17 +98,16 @@ fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_t
     assert_eq!(say(client, "MGET old n late;HGETALL h;DBSIZE"), "(nil) (nil) (nil);g 1;4");
     link.commit("INCR old;INCR n;HINCRBY h f 1;PERSIST old;PERSIST n;HPERSIST h FIELDS 2 e f");
     assert_eq!(say(client, "MGET old n;HMGET h e f;REPLICAOF NO ONE;INCR n"), "2 6;7 2;OK;7");
-    eventually(WAIT, || "expiry goes on".to_owned(), || say(client, "DBSIZE") == "3");
+    eventually(LONG_WAIT, || "expiry goes on".to_owned(), || say(client, "DBSIZE") == "3");
 }
 
 #[test]
-fn a_rename_that_would_end_a_compaction_rule_stops_the_link() {
+fn a_followed_compaction_rule_outlasts_a_rename_into_another_key_slot() {
     let cluster = Cluster::start(1, &[]);
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
     link.commit("TS.CREATE a;RENAME a {r}s;TS.CREATE {r}d;TS.CREATERULE {r}s {r}d AGGREGATION sum 10");
-    link.write(&commands("RENAME {r}d other"));
-    let info = || cluster.nodes[0].ask(&["INFO", "replication"]).text();
-    eventually(WAIT, info, || info().contains("the keys of a compaction rule"));
+    link.commit("RENAME {r}d other;TS.ADD {r}s 1 5;TS.ADD {r}s 11 6");
+    assert_eq!(cluster.nodes[0].ask(&["TS.GET", "other"]).text(), "0 5");
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn a_due_key_is_not_listed_while_the_source_is_quiet() {
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
     // An idle group logs its time only every ten seconds, which would hide both keys together.
     link.commit("SET early 1 PX 200;SET late 1 PX 9000");
-    eventually(WAIT, || "only one key".to_owned(), || cluster.nodes[0].ask(&["KEYS", "*"]).text() == "late");
+    eventually(LONG_WAIT, || "only one key".to_owned(), || cluster.nodes[0].ask(&["KEYS", "*"]).text() == "late");
 }
 
 #[test]
@@ -158,7 +159,7 @@ fn a_restart_resumes_behind_the_last_whole_transaction_and_in_its_database() {
     let mut link = Link::with_snapshot(&listener, b"");
     link.commit("SELECT 3;SET n 1 PXAT 9");
     (0..10).for_each(|_| link.commit(&format!("SET filler {}", "x".repeat(1 << 20))));
-    eventually(WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
     link.commit("PING");
     link.write(&commands("MULTI;INCR n;SELECT 4"));
     node.kill();
@@ -206,7 +207,11 @@ fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_i
     node.kill();
     node.start();
     await_info(node, "master_link_state:stopped");
-    eventually(WAIT, || "the metric".to_owned(), || node.ask_http("/metrics").contains("\nkvorum_follow_stopped 1"));
+    eventually(
+        LONG_WAIT,
+        || "the metric".to_owned(),
+        || node.ask_http("/metrics").contains("\nkvorum_follow_stopped 1"),
+    );
     assert!(succeed(&cluster, &["cluster", "status"]).contains("LPUSH \"k\" failed"));
     let _link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"\xfe\x20\0\x01k\x01v");
     await_info(&cluster.nodes[0], "database 32");
@@ -238,7 +243,7 @@ fn a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_rea
     fill(redis);
     fill_collections(redis, "large", 300, 8000);
     blocked.send(&["BLPOP", "small:list", "0"]).unwrap();
-    eventually(WAIT, || "it blocks".to_owned(), || say(client, "INFO clients").contains("blocked_clients:1"));
+    eventually(LONG_WAIT, || "it blocks".to_owned(), || say(client, "INFO clients").contains("blocked_clients:1"));
     follow(node, source.port());
     await_copy(node, redis);
     assert!(blocked.receive().unwrap().text().starts_with("READONLY"));
@@ -292,7 +297,7 @@ fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
     assert_eq!(say(&mut node.connect(), "REPLICAOF NO ONE;INCR k"), "OK;2");
     node.kill();
     node.start();
-    eventually(WAIT, || node.log(), || node.log().contains("replicaof is ignored"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("replicaof is ignored"));
     assert_eq!(node.ask(&["INCR", "k"]).text(), "3");
 }
 

@@ -2,11 +2,12 @@
 //!
 //! `KVORUM_ORACLE` names another source than Valkey 9.1, and `KVORUM_FOLLOW_ROUNDS` sets the writes between two faults.
 
-use super::copies::{PLAIN, assert_equal, await_copy, field, follow, say, url};
-use super::tools::{STEADY, start_oracle, succeed};
-use crate::cluster::harness::Cluster;
-use crate::differential::load::send_round;
-use crate::differential::oracle::Oracle;
+use crate::harness::Cluster;
+use crate::harness::copies::{assert_equal, await_copy, field, follow, say, url};
+use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::oracle::Oracle;
+use crate::harness::random_commands::load::send_round;
+use crate::harness::transfer::{start_oracle, succeed};
 
 #[test]
 fn after_every_kind_of_fault_the_cut_over_finds_all_values_and_expiry_times_equal() {

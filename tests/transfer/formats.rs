@@ -4,8 +4,8 @@ use std::fs;
 
 use kvorum::command::rdb_file::{check_any_bytes, dumped_key};
 
-use super::tools::{WAIT, fail, rdb, rdb_headed, succeed};
-use crate::cluster::harness::{Cluster, Reply, eventually};
+use crate::harness::transfer::{fail, rdb, rdb_headed, succeed};
+use crate::harness::{Cluster, LONG_WAIT, Reply, eventually};
 
 /// The template 7, with the fields `a` and `b`.
 const TEMPLATE: &[u8] = b"\xf2\x07\x02\x01a\x01b";
@@ -25,7 +25,7 @@ fn start_at_level_2() -> Cluster {
     let mut cluster = Cluster::prepare(1, &[]);
     cluster.nodes[0].set_environment("_KVORUM_LEVEL", "2");
     cluster.nodes[0].start();
-    eventually(WAIT, || cluster.nodes[0].log(), || cluster.nodes[0].is_ready());
+    eventually(LONG_WAIT, || cluster.nodes[0].log(), || cluster.nodes[0].is_ready());
     cluster
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use kvorum::clock::Timestamp;
 use kvorum::slot::KeySlot;
 
-use super::directories::SMALL_FILES;
-use super::sample::ask;
-use super::tools::{STEADY, WAIT, digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
-use crate::cluster::disks::Disk;
-use crate::cluster::harness::{Cluster, Node, eventually};
+use crate::harness::disks::Disk;
+use crate::harness::flags::{SMALL_FILES, STEADY};
+use crate::harness::sample::ask;
+use crate::harness::transfer::{digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
 
 const TAG_COUNT: usize = 6;
 /// `%` is a hash tag, and `#` a number.
@@ -40,7 +40,7 @@ const WRITES: &[&str] = &[
 /// A time between all earlier and all later writes, also by the groups' clocks.
 fn quiet_time() -> String {
     let time = Timestamp::wall_now().saturating_add(Duration::from_millis(100));
-    eventually(WAIT, String::new, || Timestamp::wall_now() > time.saturating_add(Duration::from_millis(100)));
+    eventually(LONG_WAIT, String::new, || Timestamp::wall_now() > time.saturating_add(Duration::from_millis(100)));
     chrono::DateTime::from_timestamp_millis(time.as_ms()).expect("a date").to_rfc3339()
 }
 
@@ -57,7 +57,7 @@ fn retired_files(node: &Node, folder: &str) -> Vec<PathBuf> {
 fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
     let (mut client, ballast) = (cluster.client(), "x".repeat(100_000));
     eventually(
-        WAIT,
+        LONG_WAIT,
         || cluster.nodes[0].log(),
         || {
             (0..TAG_COUNT).for_each(|tag| drop(client.call(&["SET", &format!("{{{tag}}}ballast"), &ballast])));
@@ -89,14 +89,14 @@ fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
         if round % 2 == 1 {
             cluster.nodes[round / 2].kill();
             let other = &cluster.nodes[(round / 2 + 1) % 3];
-            eventually(WAIT, || "new leaders".into(), || other.ask(&["DBSIZE"]).text().parse::<u64>().is_ok());
+            eventually(LONG_WAIT, || "new leaders".into(), || other.ask(&["DBSIZE"]).text().parse::<u64>().is_ok());
             cluster.nodes[round / 2].start();
             cluster.wait_ready();
         }
     }
     assert!(succeed(&cluster, &["cluster", "events"]).contains("slot"));
     assert!(retired_count(&cluster.nodes[0], "log") > 0 && moments[5].0.len() > 100);
-    eventually(WAIT, || "a flush".into(), || cluster.nodes[0].ask(&["FLUSHALL"]).text() == "OK");
+    eventually(LONG_WAIT, || "a flush".into(), || cluster.nodes[0].ask(&["FLUSHALL"]).text() == "OK");
     for (expected, time) in moments {
         let (file, report) = recover(&directories_of(&cluster), &["--until", &time]).unwrap();
         assert!(!report.contains("Warning"), "{report}");
@@ -118,7 +118,7 @@ fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
             ask(connection, &format!("SET key{number} v"));
             let (expected, _) = (digests_of(&cluster), quiet_time());
             mistake.split(';').for_each(|line| drop(ask(connection, line)));
-            eventually(WAIT, || node.log(), || Vec::<String>::len(&lines()) == number + 1);
+            eventually(LONG_WAIT, || node.log(), || Vec::<String>::len(&lines()) == number + 1);
             let line = &lines()[number];
             assert!(line.contains("user=\"intern\"") && line.contains("client=127.0.0.1:"), "{line}");
             let (_, report) = recover(&directories_of(&cluster), &[]).unwrap();
@@ -153,10 +153,10 @@ fn the_history_survives_a_restart_and_gives_way_to_its_time_to_the_disk_and_to_b
         restart(&mut cluster, flag, usual);
         assert_eq!(keys_in(&recover(&directories_of(&cluster), &["--until", &time]).unwrap().0)["key"], "old");
         let status = || succeed(&cluster, &["cluster", "status"]);
-        eventually(WAIT, status, || status().contains("HISTORY"));
+        eventually(LONG_WAIT, status, || status().contains("HISTORY"));
 
         restart(&mut cluster, flag, value);
-        eventually(WAIT, || format!("{flag} {value} deletes the history"), || counts(&cluster.nodes[0]) == [0, 0]);
+        eventually(LONG_WAIT, || format!("{flag} {value} deletes the history"), || counts(&cluster.nodes[0]) == [0, 0]);
         let error = recover(&directories_of(&cluster), &["--until", &time]).unwrap_err();
         assert!(error.contains("do not reach back"), "{error}");
         restart(&mut cluster, flag, usual);
@@ -183,9 +183,9 @@ fn a_flush_that_reaches_only_some_groups_is_logged() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--replicas", "1"]);
     cluster.nodes[2].kill();
     let node = &cluster.nodes[0];
-    eventually(WAIT, || node.log(), || node.log().contains("peer disconnected"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("peer disconnected"));
     assert!(node.ask(&["FLUSHALL"]).text().contains("only some of its keys"));
-    eventually(WAIT, || node.log(), || node.log().contains("a client ran FLUSHALL"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("a client ran FLUSHALL"));
 }
 
 #[test]
@@ -196,9 +196,9 @@ fn older_files_are_read_only_to_make_up_for_damage() {
     node.kill();
     File::create(retired_files(node, "log").iter().min().unwrap()).unwrap();
     let recovered = || recover(&[&node.directory], &[]).unwrap();
-    eventually(WAIT, || recovered().1, || !recovered().1.contains("Warning"));
+    eventually(LONG_WAIT, || recovered().1, || !recovered().1.contains("Warning"));
     let all_old = Timestamp::wall_now().saturating_add(Duration::from_secs(1));
-    eventually(WAIT, String::new, || Timestamp::wall_now() > all_old);
+    eventually(LONG_WAIT, String::new, || Timestamp::wall_now() > all_old);
     std::fs::remove_dir_all(node.directory.join("groups/1-2")).unwrap();
     assert_eq!(digests_in(&recovered().0), expected);
 }
@@ -218,10 +218,10 @@ fn a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
     let space = rustix::fs::statvfs(&node.directory).unwrap();
     disk.fill_with(space.f_bavail * space.f_frsize - (24 << 20));
     let checked = Timestamp::wall_now().saturating_add(Duration::from_secs(1));
-    eventually(WAIT, String::new, || Timestamp::wall_now() > checked);
+    eventually(LONG_WAIT, String::new, || Timestamp::wall_now() > checked);
     assert!(paths.iter().all(|path| path.exists()));
     drop(held);
-    eventually(WAIT, || "the history gives way".into(), || paths.iter().any(|path| !path.exists()));
+    eventually(LONG_WAIT, || "the history gives way".into(), || paths.iter().any(|path| !path.exists()));
 }
 
 #[test]

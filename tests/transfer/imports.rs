@@ -6,9 +6,9 @@ use std::process::Stdio;
 
 use kvorum::command::rdb_file::check_any_bytes;
 
-use super::sample::{LIBRARY, ask};
-use super::tools::{WAIT, backed_up, fail, kvorum, rdb, rdb_string, string_record, succeed};
-use crate::cluster::harness::{Cluster, Reply, eventually};
+use crate::harness::sample::{LIBRARY, ask};
+use crate::harness::transfer::{backed_up, fail, kvorum, rdb, rdb_string, string_record, succeed};
+use crate::harness::{Cluster, LONG_WAIT, Reply, eventually};
 
 fn numbered_records(count: usize) -> Vec<u8> {
     (0..count).flat_map(|number| string_record(&format!("key{number}"), &number.to_string())).collect()
@@ -70,7 +70,7 @@ fn existing_keys_and_libraries_are_refused_kept_or_replaced_as_asked() {
 fn import_through_a_crash(cluster: &mut Cluster, records: &[u8]) -> String {
     fs::write(cluster.directory().join("dump.rdb"), rdb(records)).expect("it is written");
     let import = kvorum(cluster, &["import", "dump.rdb"]).stdout(Stdio::piped()).spawn().expect("it starts");
-    eventually(WAIT, || "the import writes".to_owned(), || has_keys(cluster));
+    eventually(LONG_WAIT, || "the import writes".to_owned(), || has_keys(cluster));
     cluster.nodes[0].kill();
     cluster.nodes.rotate_left(1);
     String::from_utf8_lossy(&import.wait_with_output().expect("it ends").stdout).into_owned()

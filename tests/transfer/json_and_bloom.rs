@@ -1,8 +1,9 @@
 //! JSON documents, filters and sketches in backups and imports. The transcripts hold payloads in the modules' own bytes.
 
-use super::sample::ask;
-use super::tools::{STEADY, WAIT, succeed};
-use crate::cluster::harness::{Cluster, Connection, Reply};
+use crate::harness::flags::STEADY;
+use crate::harness::sample::ask;
+use crate::harness::transfer::succeed;
+use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 
 #[test]
 fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
@@ -32,7 +33,7 @@ fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
     assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 7 keys.\n");
 
     let dumps = |connection: &mut Connection| {
-        connection.set_timeout(WAIT);
+        connection.set_timeout(LONG_WAIT);
         ["small", "large", "few", "many", "small-cuckoo", "large-cuckoo", "sketch"]
             .map(|key| connection.call(&["DUMP", key]).unwrap())
     };

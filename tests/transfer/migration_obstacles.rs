@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use super::copies::{PLAIN, await_copy, await_info, follow, say, url};
-use super::tools::{WAIT, fail, start_oracle, succeed};
-use crate::cluster::harness::{Cluster, Connection, eventually, free_ports};
+use crate::harness::copies::{await_copy, await_info, follow, say, url};
+use crate::harness::flags::PLAIN;
+use crate::harness::transfer::{fail, start_oracle, succeed};
+use crate::harness::{Cluster, Connection, LONG_WAIT, eventually, free_ports};
 
 /// Debian's Redis, started on a config file.
 struct Configured {
@@ -20,7 +21,7 @@ impl Configured {
         let mut command = Command::new("redis-server");
         command.arg(file).args(flags).current_dir(file.parent()?).stdout(Stdio::null());
         let server = Self { child: command.spawn().inspect_err(|_| println!("SKIPPED: no redis-server")).ok()?, port };
-        eventually(WAIT, || "Redis accepts".to_owned(), || Connection::open(port).is_ok());
+        eventually(LONG_WAIT, || "Redis accepts".to_owned(), || Connection::open(port).is_ok());
         Some(server)
     }
 
@@ -90,7 +91,7 @@ fn a_second_run_keeps_the_source_read_only_through_a_restart_wherever_the_first_
         assert!(succeed(&cluster, &["migrate", &format!("redis://127.0.0.1:{port}")]).contains("stays read-only"));
         drop(source);
         let source = Configured::start(&file, port, &[]).unwrap();
-        eventually(WAIT, || source.say("SET k 2"), || source.say("SET k 2").starts_with("READONLY"));
+        eventually(LONG_WAIT, || source.say("SET k 2"), || source.say("SET k 2").starts_with("READONLY"));
         assert_eq!(cluster.nodes[0].ask(&["INCR", "k"]).text(), "2");
     }
 }

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use super::sample::{LIBRARY, ask, assert_same, contents, fill, fill_collections};
-use super::tools::{STEADY, WAIT, backed_up, fail, start_oracle, succeed};
-use crate::cluster::harness::{Cluster, ClusterClient, eventually, free_ports};
+use crate::harness::flags::STEADY;
+use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill, fill_collections};
+use crate::harness::transfer::{backed_up, fail, start_oracle, succeed};
+use crate::harness::{Cluster, ClusterClient, LONG_WAIT, eventually, free_ports};
 
 #[test]
 fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_in_redis() {
@@ -34,7 +35,7 @@ fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_
         succeed(&cluster, &["backup", "dump.rdb"]);
         if let Some(loaded) = start_oracle(reader, &["--dir", directory, "--sanitize-dump-payload", "yes"]) {
             eventually(
-                WAIT,
+                LONG_WAIT,
                 || format!("{reader} loads"),
                 || loaded.connect().call(&["PING"]).unwrap().text() == "PONG",
             );
@@ -87,7 +88,7 @@ fn every_primary_of_a_redis_cluster_is_copied_unless_slots_are_moving() {
     let cluster = Cluster::start(1, &[]);
     for primary in [&first, &second] {
         let info = || ask(&mut primary.connect(), "CLUSTER INFO").text();
-        eventually(WAIT, info, || info().contains("cluster_state:ok"));
+        eventually(LONG_WAIT, info, || info().contains("cluster_state:ok"));
         primary.connect().call(&["FUNCTION", "LOAD", LIBRARY]).unwrap();
     }
     let mut client = ClusterClient::new(&[first.port()]);

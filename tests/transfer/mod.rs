@@ -3,7 +3,6 @@
 mod append_only;
 mod backups;
 mod cluster_backup;
-mod copies;
 mod cut_over;
 mod directories;
 #[cfg(target_os = "linux")]
@@ -17,12 +16,11 @@ mod imports;
 mod json_and_bloom;
 mod migration_obstacles;
 mod migrations;
-mod sample;
+mod random_times;
 mod search;
 mod settings;
 mod sources;
 mod time_series;
-pub mod tools;
 mod top_k_and_t_digest;
 mod unattended;
 mod vector_sets;

@@ -4,10 +4,9 @@ use std::fs;
 use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use super::following::commands;
-use super::tools::{fail, rdb, rdb_string, start_oracle, string_record, succeed};
-use crate::cluster::acl::check;
-use crate::cluster::harness::{Cluster, encode, read_reply};
+use crate::harness::requests::{check, commands};
+use crate::harness::transfer::{fail, rdb, rdb_string, start_oracle, string_record, succeed};
+use crate::harness::{Cluster, encode, read_reply};
 
 #[test]
 fn definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {

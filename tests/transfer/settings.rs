@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::sample::ask;
-use super::tools::{WAIT, fail, rdb, rdb_string, start_oracle, string_record, succeed};
-use crate::cluster::harness::{Cluster, eventually};
+use crate::harness::sample::ask;
+use crate::harness::transfer::{fail, rdb, rdb_string, start_oracle, string_record, succeed};
+use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 #[test]
 fn users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the_file() {
@@ -40,7 +40,7 @@ fn users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the
     for program in ["redis-server-7.4", "valkey-server"] {
         let Some(redis) = start_oracle(program, &["--dir", new.directory().to_str().unwrap()]) else { continue };
         let value = || redis.connect().call(&["GET", "key"]).unwrap().text();
-        eventually(WAIT, value, || value() == "value");
+        eventually(LONG_WAIT, value, || value() == "value");
     }
 }
 

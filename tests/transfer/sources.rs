@@ -1,9 +1,10 @@
 //! Running sources that hide their INFO, or are moving slots.
 
-use super::sample::ask;
-use super::tools::{STEADY, WAIT, backed_up, fail, start_oracle, succeed};
-use crate::cluster::harness::{Cluster, ClusterClient, eventually, free_ports};
-use crate::differential::oracle::Oracle;
+use crate::harness::flags::STEADY;
+use crate::harness::oracle::Oracle;
+use crate::harness::sample::ask;
+use crate::harness::transfer::{backed_up, fail, start_oracle, succeed};
+use crate::harness::{Cluster, ClusterClient, LONG_WAIT, eventually, free_ports};
 
 /// Two primaries with 20 keys.
 fn start_pair(program: &str) -> Option<[Oracle; 2]> {
@@ -16,7 +17,7 @@ fn start_pair(program: &str) -> Option<[Oracle; 2]> {
     ask(&mut pair[0].connect(), &format!("CLUSTER MEET 127.0.0.1 {} {}", pair[1].port(), buses[1]));
     for primary in &pair {
         let info = || ask(&mut primary.connect(), "CLUSTER INFO").text();
-        eventually(WAIT, info, || info().contains("cluster_state:ok"));
+        eventually(LONG_WAIT, info, || info().contains("cluster_state:ok"));
     }
     add_keys(pair[0].port());
     Some(pair)
@@ -64,7 +65,7 @@ fn an_import_during_an_atomic_slot_move_of_valkey_says_to_wait() {
     let (cluster, url) = (Cluster::start(1, &[]), format!("redis://127.0.0.1:{}", from.port()));
     let id = ask(&mut to.connect(), "CLUSTER MYID").text();
     let moves = |server: &Oracle| ask(&mut server.connect(), "CLUSTER GETSLOTMIGRATIONS").text();
-    let wait_for = |server, state| eventually(WAIT, || moves(server), || moves(server).contains(state));
+    let wait_for = |server, state| eventually(LONG_WAIT, || moves(server), || moves(server).contains(state));
     ask(&mut from.connect(), "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
     ask(&mut from.connect(), &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 4000 NODE {id}"));
     wait_for(&from, "waiting-to-pause");

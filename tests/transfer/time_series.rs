@@ -1,10 +1,11 @@
 //! Time series in imports and backups. Redis 8.8 wrote the two files beside this one: `time_series.rdb` after the
 //! commands of [`history`], and `time_series_apart.rdb` with rules from `a` to `b` and `c`.
 
-use super::copies::say;
-use super::tools::{STEADY, WAIT, fail, succeed};
-use crate::cluster::harness::{Cluster, Connection};
-use crate::length::is_long;
+use crate::harness::copies::say;
+use crate::harness::flags::STEADY;
+use crate::harness::length::is_long;
+use crate::harness::transfer::{fail, succeed};
+use crate::harness::{Cluster, Connection, LONG_WAIT};
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/transfer/time_series.rdb");
 const APART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/transfer/time_series_apart.rdb");
@@ -13,7 +14,7 @@ const AGGREGATORS: &str = "min max sum avg count first last range std.p std.s va
 fn start(count: usize) -> (Cluster, Connection) {
     let cluster = Cluster::start(count, &[STEADY, &["--cluster-enabled", "no"]].concat());
     let connection = cluster.nodes[0].connect();
-    connection.set_timeout(WAIT);
+    connection.set_timeout(LONG_WAIT);
     (cluster, connection)
 }
 
@@ -52,8 +53,26 @@ fn series_and_open_buckets_come_from_a_file_of_redis_and_go_through_a_backup() {
 }
 
 #[test]
-fn an_import_names_each_rule_whose_keys_are_in_different_key_slots() {
-    let (cluster, mut client) = start(1);
+fn rules_across_key_slots_move_into_one_group_at_its_first_start_and_through_a_backup() {
+    let mut first = Cluster::prepare(1, &[]);
+    std::fs::create_dir_all(&first.nodes[0].directory).unwrap();
+    std::fs::copy(APART, first.nodes[0].directory.join("dump.rdb")).unwrap();
+    first.nodes[0].start();
+    first.wait_ready();
+    succeed(&first, &["backup", "backup.rdb"]);
+    let (second, mut client) = start(1);
+    succeed(&second, &["import", first.directory().join("backup.rdb").to_str().unwrap()]);
+    assert_eq!(say(&mut client, "TS.ADD a 100000 3;TS.RANGE b - +"), "100000;0 2");
+    assert_eq!(say(&mut client, "DEL b;DEL c"), "1;1");
+    succeed(&second, &["backup", "backup.rdb"]);
+    let several = Cluster::start(1, &["--cluster-enabled", "no", "--groups", "2"]);
+    succeed(&several, &["import", second.directory().join("backup.rdb").to_str().unwrap()]);
+}
+
+#[test]
+fn an_import_into_several_groups_names_each_rule_whose_keys_are_in_different_key_slots() {
+    let cluster = Cluster::start(1, &["--cluster-enabled", "no", "--groups", "2"]);
+    let mut client = cluster.nodes[0].connect();
     let lines = ["b", "c"].map(|key| format!("rule from \"a\" to \"{key}\", whose keys are in different key slots"));
     let refusal = fail(&cluster, &["import", APART], "--skip-unsupported");
     assert_eq!(say(&mut client, "DBSIZE"), "0");

@@ -1,8 +1,9 @@
 //! Top-k sketches, t-digests and rate limiters in backups and imports. The transcripts hold payloads that Redis wrote.
 
-use super::sample::ask;
-use super::tools::{STEADY, WAIT, succeed};
-use crate::cluster::harness::{Cluster, Connection, Reply};
+use crate::harness::flags::STEADY;
+use crate::harness::sample::ask;
+use crate::harness::transfer::succeed;
+use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 
 #[test]
 fn small_and_large_sketches_go_through_a_backup_into_three_nodes_unchanged() {
@@ -28,7 +29,7 @@ fn small_and_large_sketches_go_through_a_backup_into_three_nodes_unchanged() {
     assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 5 keys.\n");
 
     let dumps = |connection: &mut Connection| {
-        connection.set_timeout(WAIT);
+        connection.set_timeout(LONG_WAIT);
         ["small", "large", "empty", "digest", "limiter"].map(|key| connection.call(&["DUMP", key]).unwrap())
     };
     let imported = &mut target.nodes[1].connect();

@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::process::{Child, Output, Stdio};
 use std::time::UNIX_EPOCH;
 
-use super::sample::{assert_same, contents, fill};
-use super::tools::{WAIT, fail, kvorum, rdb, string_record, succeed};
-use crate::cluster::harness::{Cluster, Node, eventually};
+use crate::harness::sample::{assert_same, contents, fill};
+use crate::harness::transfer::{fail, kvorum, rdb, string_record, succeed};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
 
 fn piped(cluster: &Cluster, command: &str) -> Child {
     let mut command = kvorum(cluster, &[command, "-"]);
@@ -29,12 +29,16 @@ fn assert_ends(output: &Output, code: i32, texts: &[&str]) {
 fn last_backup(node: &Node) -> u64 {
     let metric = |name: &str| node.ask_http("/metrics").lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
     let status: serde_json::Value = node.ask(&["CLUSTER", "KVORUM", "STATUS"]).text().parse().expect("JSON");
-    eventually(WAIT, || "a new sample".to_owned(), || metric("kvorum_topology_epoch ") >= status["epoch"].as_u64());
+    eventually(
+        LONG_WAIT,
+        || "a new sample".to_owned(),
+        || metric("kvorum_topology_epoch ") >= status["epoch"].as_u64(),
+    );
     metric("kvorum_last_backup_timestamp_seconds ").expect("the metric exists")
 }
 
 fn await_last_backup(node: &Node) -> u64 {
-    eventually(WAIT, || "the time of a backup".to_owned(), || last_backup(node) > 0);
+    eventually(LONG_WAIT, || "the time of a backup".to_owned(), || last_backup(node) > 0);
     last_backup(node)
 }
 

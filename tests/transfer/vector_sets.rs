@@ -1,8 +1,9 @@
 //! Vector sets in backups and imports. tests/differential/exchange.rs exchanges payloads with Redis.
 
-use super::sample::ask;
-use super::tools::{STEADY, WAIT, succeed};
-use crate::cluster::harness::{Cluster, Connection, Reply};
+use crate::harness::flags::STEADY;
+use crate::harness::sample::ask;
+use crate::harness::transfer::succeed;
+use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 
 #[test]
 fn small_and_large_sets_go_through_a_backup_into_three_nodes_unchanged() {
@@ -22,7 +23,7 @@ fn small_and_large_sets_go_through_a_backup_into_three_nodes_unchanged() {
     assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 2 keys.\n");
 
     let dumps = |connection: &mut Connection| {
-        connection.set_timeout(WAIT);
+        connection.set_timeout(LONG_WAIT);
         ["small", "large"].map(|key| connection.call(&["DUMP", key]).unwrap())
     };
     assert!(dumps(&mut target.nodes[1].connect()) == dumps(connection));

@@ -30,6 +30,7 @@ pub use bitmap::bitfield_offsets;
 pub(crate) use bloom::reserved_bytes;
 pub(crate) use count_min::reserved_bytes as count_min_reserved_bytes;
 pub(crate) use cuckoo::reserved_bytes as cuckoo_reserved_bytes;
+pub(crate) use dump::restored_collection;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;

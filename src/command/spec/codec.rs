@@ -77,9 +77,9 @@ impl OpCode {
     pub const EXPIRE_DUE: Self = Self(27);
     /// Empties one database. Group-wide.
     pub const FLUSH: Self = Self(28);
-    /// Gives a new group its slots. Group-wide: see `raft/state_machine/group_op.rs`.
+    /// Gives a new group its slots. Group-wide: see `group/state_machine/group_op.rs`.
     pub const FOUND: Self = Self(29);
-    /// A step of a slot's move between groups. Group-wide: see `raft/state_machine/move_op.rs`.
+    /// A step of a slot's move between groups. Group-wide: see `group/state_machine/move_op.rs`.
     pub const MOVE: Self = Self(30);
     /// Empties all databases. Group-wide.
     pub const FLUSH_ALL: Self = Self(40);
@@ -91,7 +91,7 @@ impl OpCode {
     pub const EVICT_VOLATILE: Self = Self(38);
     /// Like `EXPIRE_DUE` for one key, but removes only one step of a hash's due fields.
     pub(crate) const EXPIRE_STEP: Self = Self(300);
-    /// A step in following a Redis. Group-wide: see `raft/state_machine/following.rs`.
+    /// A step in following a Redis. Group-wide: see `group/state_machine/following.rs`.
     pub(crate) const FOLLOW: Self = Self(400);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
@@ -104,7 +104,8 @@ impl OpCode {
             31..=38 | 40..=50 | 100..=113 | 140..=157 | 170..=176 | 190..=205 => 2,
             230..=242 | 260..=262 | 270..=273 | 280 | 285 => 2,
             300..=315 | 340..=344 | 350..=357 | 400 => 3,
-            500..=699 => 4,
+            520..=527 | 530..=533 | 540..=542 | 550..=553 | 560..=568 | 580..=582 | 590 => 4,
+            700..=899 => 5,
             _ => u16::MAX,
         }
     }

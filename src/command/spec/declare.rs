@@ -302,6 +302,7 @@ impl Declaration {
             view: self.view,
             joint: self.joint,
             check_reach: self.check_reach,
+            follows_links: self.name.starts_with("ts.") || matches!(self.name, "rename" | "renamenx"),
             growth: self.growth,
             run_applier: self.run_applier,
         }

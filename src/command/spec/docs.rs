@@ -37,6 +37,7 @@ impl Docs {
             "0.1.0" => 1,
             "0.2.0" => 2,
             "0.3.0" => 3,
+            "0.4.0" => 4,
             _ => crate::cluster::LATEST_LEVEL,
         }
     }

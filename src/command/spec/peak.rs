@@ -4,7 +4,8 @@
 //! write's row therefore states a bound, which the leader checks before it logs the write. There is no default, and
 //! `command/allocation_tests` compares the bounds with real allocations.
 //!
-//! A bound leaves out the reply, which only one node builds in full, and the copies that a snapshot in progress causes.
+//! A bound leaves out the copies that a snapshot in progress causes. Only the leader builds a whole reply, and takes
+//! a grant for that by `command/listing.rs`.
 
 use crate::command::parse::Argv;
 use crate::command::spec::sizing::Sizing;

@@ -146,6 +146,14 @@ impl<'a> Db<'a> {
         self.unless_due(self.bucket_of(key).peek(key, self.time))
     }
 
+    /// Like [`Self::peek`], for a key that the request does not name. It counts as absent outside the read's buckets.
+    pub(crate) fn peek_linked(&mut self, key: &[u8]) -> Option<Entry<'a>> {
+        match self.source {
+            Source::Several(buckets) if !buckets.has_bucket_of(key) => None,
+            Source::One(_) | Source::Several(_) | Source::Detached(_) => self.peek(key),
+        }
+    }
+
     /// The memory of the collections that were fetched.
     pub(crate) fn found_bytes(&self) -> usize {
         self.found.iter().map(Entry::memory_bytes).sum()

@@ -41,6 +41,8 @@ pub struct Row {
     /// For a command whose options can make it read keys that the request does not name: fails if such keys may lie in
     /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
     pub check_reach: Option<CheckFn>,
+    /// The command may use keys that a time series among its keys is linked to by a compaction rule.
+    pub(crate) follows_links: bool,
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,
@@ -122,11 +124,6 @@ impl Run {
 impl Row {
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
-    }
-
-    /// Whether the command may use keys that a time series among its keys is linked to by a compaction rule.
-    pub(crate) fn follows_links(&self) -> bool {
-        self.categories.contains(&Category::TimeSeries) || matches!(self.name, "rename" | "renamenx")
     }
 
     pub fn is_container(&self) -> bool {

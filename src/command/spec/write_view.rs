@@ -11,6 +11,8 @@
 use std::collections::BTreeSet;
 
 use crate::clock::Timestamp;
+use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
+use crate::collections::CollectTree;
 use crate::command::errors::WireError;
 use crate::command::spec::codec::STRING_BYTES_MAX;
 use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
@@ -124,6 +126,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.level
     }
 
+    /// Whether compaction rules may span key slots. The op then has the buckets that its keys are linked to.
+    pub(crate) fn links_across_slots(&self) -> bool {
+        self.level >= RULES_ACROSS_SLOTS_LEVEL && self.buckets.keyspace().links_across_slots()
+    }
+
     /// The key's entry, of any type, marked as used.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry<'_>> {
         self.buckets.of(key, self.database).live(key, self.due_at)
@@ -202,7 +209,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         let string = self.string(key)?.unwrap_or(Value::Slice(b"")).into_shared();
         let starts = offsets.map(|offset| offset - offset % PIECE_BYTES);
         let starts: BTreeSet<usize> =
-            starts.filter(|start| start + PIECE_BYTES <= length && string.edit_allocates(*start)).collect();
+            starts.filter(|start| start + PIECE_BYTES <= length && string.edit_allocates(*start)).collect_tree();
         let pieces: Vec<_> = starts.into_iter().filter_map(|start| Some((start, string.whole_piece(start)?))).collect();
         drop(string);
         let copy = || pieces.iter().map(|(start, piece)| Patch::new(*start, piece)).collect::<Vec<_>>();
@@ -247,7 +254,19 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         bytes: impl Fn(&T) -> usize,
         change: impl FnOnce(&mut T) -> Result<R, WireError>,
     ) -> Result<R, WireError> {
-        let (mut change, mut result, mut long, mut is_missing) = (Some(change), None, None, false);
+        let (mut change, mut result) = (Some(change), None);
+        self.update_once(key, &bytes, &mut |value| result = change.take().map(|change| change(value)))?;
+        result.expect("the change has run")
+    }
+
+    /// The body of [`Self::update_long`], compiled once for each type instead of once for each command.
+    fn update_once<T: CollectionType>(
+        &mut self,
+        key: &[u8],
+        bytes: &dyn Fn(&T) -> usize,
+        change: &mut dyn FnMut(&mut T),
+    ) -> Result<(), WireError> {
+        let (mut long, mut is_missing) = (None, false);
         let keyspace = self.buckets.keyspace();
         let bucket = self.buckets.of(key, self.database);
         let updated = bucket.update_collection(key, self.due_at, T::TYPE, &mut |collection| {
@@ -263,7 +282,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
                     keyspace.begin_bulk_write();
                     self.computed_bytes = self.computed_bytes.saturating_add(work_bytes as u64);
                 }
-                result = change.take().map(|change| change(&mut value));
+                change(&mut value);
             }
             let collection: Collection = value.into();
             debug_assert!(collection.level() <= self.level, "the entry's feature level has no such shape");
@@ -272,13 +291,13 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             collection
         });
         updated.map_err(|_| WireError::WrongType)?;
-        if let (Some((work_bytes, mut value)), Some(change)) = (long, change) {
-            let result = self.compute(work_bytes, || change(&mut value));
+        if let Some((work_bytes, mut value)) = long {
+            self.compute(work_bytes, || change(&mut value));
             self.has_emptied = self.set_any(key, AnyValue::Collection(value.into()), Expiry::Keep) == Stored::Deleted;
-            return result;
+            return Ok(());
         }
         self.has_changed |= !is_missing;
-        result.expect("the change has run")
+        Ok(())
     }
 
     /// Makes the key this collection, without an expiry, whatever it was. An empty collection deletes the key.

@@ -1,4 +1,4 @@
-//! Choosing and removing keys when memory is full. How much to evict is decided in `raft/memory/`.
+//! Choosing and removing keys when memory is full. How much to evict is decided in `group/memory/`.
 //!
 //! § The leader picks victims with `picker`, from the samples that `hands` takes and `policy` ranks. Only the logged op
 //! removes a key (`removal`), and it depends on nothing that the leader alone knows. `ghosts` remembers evicted keys

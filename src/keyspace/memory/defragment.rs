@@ -79,8 +79,10 @@ impl Bucket {
                 if record.hash != cursor.hash {
                     *cursor = DefragmentCursor::at(cursor.key_slot, cursor.database, record.hash);
                 }
-                let marks = marks.filter(|marks| record.memory_bytes() <= STEP_BYTES && marks.covers(record.key()));
-                relocation.is_at_document = marks.is_some();
+                let marks = marks.filter(|_| record.memory_bytes() <= STEP_BYTES);
+                // Most records stay, and fetching their keys would take most of the pass's time.
+                relocation.is_at_document =
+                    marks.is_some_and(|marks| record.can_be_shared() && marks.covers(record.key()));
                 let (moved_bytes, is_done) =
                     (relocation.moved_bytes(), record.relocate(relocation, &mut cursor.element));
                 if let Some(marks) = marks.filter(|_| relocation.moved_bytes() > moved_bytes) {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::*;
 use crate::clock::Timestamp;
+use crate::hash_secret::HashSecret;
 use crate::keyspace::shape::ValueType;
 use crate::keyspace::storage::Patch;
-use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState, Value};
+use crate::keyspace::terms::{Applied, Position, SlotState, Value};
 use crate::slot::KeySlot;
 
 fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {

@@ -13,6 +13,7 @@ use ahash::RandomState;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
+use crate::hash_secret::HashSecret;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
 use crate::keyspace::event::Event;
@@ -25,8 +26,8 @@ use crate::keyspace::storage::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::storage::record::{Discarded, Record};
 use crate::keyspace::storage::rope::Patch;
 use crate::keyspace::storage::series_list::SeriesList;
-use crate::keyspace::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
-use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
+use crate::keyspace::storage::table::{ExportHolder, HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
+use crate::keyspace::terms::{Position, SlotState, Time, Value};
 use crate::keyspace::transfer::Captures;
 use crate::slot::KeySlot;
 
@@ -43,6 +44,7 @@ pub struct Context {
     pub marks: Marks,
     pub graveyard: Graveyard,
     pub captures: Captures,
+    pub(in crate::keyspace) export_holders: parking_lot::Mutex<Vec<std::sync::Weak<dyn ExportHolder>>>,
     pub journal: Journal,
     pub(in crate::keyspace) index_marks: IndexMarks,
     /// Some collection has had an element that expires.
@@ -123,6 +125,7 @@ impl Context {
             marks: Marks::default(),
             graveyard: Graveyard::default(),
             captures: Captures::default(),
+            export_holders: parking_lot::Mutex::default(),
             journal: Journal::default(),
             index_marks: IndexMarks::new(secret.hasher()),
             has_expiring_elements: AtomicBool::new(false),
@@ -424,7 +427,7 @@ impl Bucket {
     #[inline]
     fn record_mut(&mut self, index: RecordIndex) -> &mut Record {
         self.before_change(index);
-        SubTable::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
+        SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot).get_mut(index.record)
     }
 
     /// Changes or replaces a record, and accounts for its new size and expiry.
@@ -477,11 +480,12 @@ impl Bucket {
         }
         self.size.add(&record);
         let (hash, is_time_series) = (record.hash, record.is_time_series());
-        SubTable::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
+        SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot)
+            .insert(index.record, record);
         self.note_expiries_of(index);
         let reference = &mut self.tables[index.table];
         if reference.table.len() > RECORDS_MAX
-            && let Some(upper) = SubTable::make_mut(&mut reference.table).split()
+            && let Some(upper) = SubTable::make_mut(&mut reference.table, &self.context, self.key_slot).split()
         {
             let upper = TableRef::new(upper.records()[0].hash, Arc::new(upper));
             // The bound of the whole is a bound of its half, and needs no look at the records.
@@ -495,7 +499,7 @@ impl Bucket {
 
     pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(index);
-        let table = SubTable::make_mut(&mut self.tables[index.table].table);
+        let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
         let record = table.remove(index.record);
         let len = table.len();
         self.size.subtract(&record);
@@ -520,7 +524,8 @@ impl Bucket {
         }
         let upper = self.tables.remove(lower + 1);
         self.tables[lower].next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
-        SubTable::make_mut(&mut self.tables[lower].table).append(Arc::unwrap_or_clone(upper.table));
+        SubTable::make_mut(&mut self.tables[lower].table, &self.context, self.key_slot)
+            .append(Arc::unwrap_or_clone(upper.table));
     }
 
     fn note_expiries_of(&mut self, index: RecordIndex) {

@@ -21,4 +21,5 @@ pub use prefetch::prefetch;
 pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub(crate) use series_list::Signature;
+pub(crate) use table::ExportHolder;
 pub use table::{RECORDS_MAX, SubTable};

@@ -66,6 +66,11 @@ impl Record {
         }
     }
 
+    /// False if a clone copies all of the record.
+    pub(in crate::keyspace) fn can_be_shared(&self) -> bool {
+        matches!(self.body, Body::Large(_))
+    }
+
     /// The key to keep: a large one by reference count.
     pub fn shared_key(&self) -> Bytes {
         match self.body.view() {

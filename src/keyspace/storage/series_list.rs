@@ -53,6 +53,15 @@ impl Record {
 }
 
 impl Bucket {
+    pub(in crate::keyspace) fn has_series(&self) -> bool {
+        self.series.is_some()
+    }
+
+    /// A clone of the key's time series, due or not.
+    pub(in crate::keyspace) fn stored_series(&self, key: &[u8]) -> Option<TimeSeries> {
+        TimeSeries::of_entry(Entry::new(self.record(self.find(self.hash(key), key).ok()?), self))
+    }
+
     /// § To be called when the labels of an existing series are changed in place.
     pub(crate) fn note_new_labels(&mut self, key: &[u8]) {
         self.relist(self.hash(key));

@@ -7,7 +7,9 @@
 use std::sync::{Arc, Weak};
 
 use crate::keyspace::memory::allocated;
+use crate::keyspace::storage::bucket::Context;
 use crate::keyspace::storage::record::Record;
+use crate::slot::KeySlot;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
@@ -24,6 +26,12 @@ pub struct SubTable {
     /// How this copy differs from the exported sub-table, or `None` if that is unknown. § Code that changes `records`
     /// must record the change here or reset this to `None`. Otherwise a moving slot would arrive without that write.
     changes: Option<Box<Changes>>,
+}
+
+/// Holds exports for long, and so answers for the copies that they cause. A move implements this from a higher layer.
+pub(crate) trait ExportHolder: Send + Sync {
+    /// Called under the bucket's write lock.
+    fn note_copy(&self, key_slot: KeySlot, bytes: usize);
 }
 
 /// Where a copy differs from the sub-table that an export holds.
@@ -49,15 +57,23 @@ impl SubTable {
 
     /// Copy-on-write: an export may hold it.
     #[inline]
-    pub(in crate::keyspace) fn make_mut(table: &mut Arc<Self>) -> &mut Self {
+    pub(in crate::keyspace) fn make_mut<'a>(
+        table: &'a mut Arc<Self>,
+        context: &Context,
+        key_slot: KeySlot,
+    ) -> &'a mut Self {
         if Arc::strong_count(table) > 1 {
-            *table = Self::copy(table);
+            *table = Self::copy(table, context, key_slot);
         }
         Arc::make_mut(table)
     }
 
     #[cold]
-    fn copy(original: &Arc<Self>) -> Arc<Self> {
+    fn copy(original: &Arc<Self>, context: &Context, key_slot: KeySlot) -> Arc<Self> {
+        for holder in context.export_holders.lock().iter().filter_map(Weak::upgrade) {
+            let bytes = original.records.iter().map(|record| size_of::<Record>() + record.clone_bytes()).sum();
+            holder.note_copy(key_slot, bytes);
+        }
         let changes = Changes { original: Arc::downgrade(original), hashes: Vec::new() };
         Arc::new(Self { records: original.records.clone(), changes: Some(Box::new(changes)) })
     }

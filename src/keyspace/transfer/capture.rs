@@ -22,7 +22,7 @@ use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Position, SlotState};
 use crate::keyspace::transfer::export::BucketExport;
 use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, SlotSet};
 
 /// A step ends with the record that reaches this many bytes.
 const STEP_BYTES: usize = 256 << 10;
@@ -40,6 +40,10 @@ pub struct SnapshotCapture<'a> {
     id: u64,
 }
 
+/// A capture that borrows nothing. § It goes on saving records until it is resumed and dropped.
+#[derive(Debug)]
+pub(crate) struct ParkedCapture(u64);
+
 #[derive(Debug, Default)]
 struct Progress {
     /// The buckets below this key slot have had their turn to begin.
@@ -48,8 +52,8 @@ struct Progress {
     scans: BTreeMap<(KeySlot, u8), Scan>,
     saved: VecDeque<(Origin, Record)>,
     saved_bytes: usize,
-    /// A scan has taken over tables, whose memory the keyspace no longer counts.
-    holds_tables: bool,
+    /// The sum of the scans' `table_bytes`.
+    table_bytes: u64,
 }
 
 /// A database of a bucket, as of the position at which its capture began.
@@ -71,6 +75,8 @@ struct Scan {
     /// The remaining tables that have records, once the database has been emptied or swapped. Until then they are
     /// read from the bucket.
     tables: Option<VecDeque<Arc<SubTable>>>,
+    /// The database's size when it handed over `tables`, which the keyspace no longer counts.
+    table_bytes: u64,
 }
 
 /// What a scan has passed in one step.
@@ -88,11 +94,32 @@ impl Keyspace {
         SnapshotCapture { keyspace: self, id }
     }
 
+    pub(crate) fn resume_capture(&self, parked: ParkedCapture) -> SnapshotCapture<'_> {
+        SnapshotCapture { keyspace: self, id: parked.0 }
+    }
+
     /// A capture of all buckets as they are now. No op may be applied during this call.
     pub fn begin_snapshot_of_now(&self) -> SnapshotCapture<'_> {
+        self.begin_now(&|bucket| bucket.position != Position::default() || bucket.state != SlotState::Absent)
+    }
+
+    /// Like [`Self::begin_snapshot_of_now`], for only the keys of `slots`.
+    pub(crate) fn begin_capture_of_keys(&self, slots: SlotSet) -> SnapshotCapture<'_> {
+        self.begin_now(&|bucket| slots.contains(bucket.key_slot.slot()) && !bucket.databases().all(Bucket::is_empty))
+    }
+
+    /// Scans of all buckets take megabytes, and most buckets may belong to other groups.
+    fn begin_now(&self, is_wanted: &dyn Fn(&Bucket) -> bool) -> SnapshotCapture<'_> {
         let capture = self.begin_snapshot();
         for key_slot in KeySlot::all() {
-            self.read(key_slot, |bucket| capture.progress(|progress| progress.begin(bucket)));
+            self.read(key_slot, |bucket| {
+                capture.progress(|progress| {
+                    if is_wanted(bucket) {
+                        progress.begin(bucket);
+                    }
+                    progress.next += 1;
+                });
+            });
         }
         capture
     }
@@ -145,10 +172,13 @@ impl Bucket {
     #[cold]
     fn hand_over_tables(&self) {
         for progress in self.context.captures.0.lock().values_mut() {
-            if let Some(scan) = progress.scans.get_mut(&(self.key_slot, self.database)) {
+            if let Some(scan) = progress.scans.get_mut(&(self.key_slot, self.database))
+                && scan.tables.is_none()
+            {
                 let remaining = self.tables[self.table_of(scan.cursor)..].iter().map(|reference| &reference.table);
-                scan.tables.get_or_insert_with(|| remaining.filter(|table| !table.is_empty()).cloned().collect());
-                progress.holds_tables |= self.size.bytes > SAVED_BYTES_MAX as u64;
+                scan.tables = Some(remaining.filter(|table| !table.is_empty()).cloned().collect());
+                scan.table_bytes = self.size.bytes;
+                progress.table_bytes += scan.table_bytes;
             }
         }
         self.hooks.fetch_and(!SCANNED, Relaxed);
@@ -158,7 +188,16 @@ impl Bucket {
 impl SnapshotCapture<'_> {
     /// Whether memory that writers have replaced is piling up until it is written.
     pub fn is_urgent(&self) -> bool {
-        self.progress(|progress| progress.saved_bytes > SAVED_BYTES_MAX || progress.holds_tables)
+        self.kept_bytes() > SAVED_BYTES_MAX as u64
+    }
+
+    /// An upper bound on the memory that only this capture keeps alive.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.progress(|progress| progress.saved_bytes as u64 + progress.table_bytes)
+    }
+
+    pub(crate) fn park(self) -> ParkedCapture {
+        ParkedCapture(std::mem::ManuallyDrop::new(self).id)
     }
 
     fn progress<R>(&self, use_it: impl FnOnce(&mut Progress) -> R) -> R {
@@ -190,7 +229,7 @@ impl SnapshotCapture<'_> {
             self.progress(|progress| {
                 let (step, is_done) = progress.scans.get_mut(&key).expect("only this call ends a scan").step(bucket);
                 if is_done {
-                    progress.scans.remove(&key);
+                    progress.table_bytes -= progress.scans.remove(&key).map_or(0, |scan| scan.table_bytes);
                 }
                 step
             })
@@ -255,8 +294,10 @@ impl Progress {
             // A scan reads from the bucket only while the database has tables.
             let tables = database.tables.is_empty().then(VecDeque::new);
             database.hooks.fetch_or(if tables.is_none() { SCANNED } else { 0 }, Relaxed);
-            self.scans
-                .insert((key_slot, origin.database), Scan { origin, cursor: 0, changed: BTreeSet::new(), tables });
+            self.scans.insert(
+                (key_slot, origin.database),
+                Scan { origin, cursor: 0, changed: BTreeSet::new(), tables, table_bytes: 0 },
+            );
         }
     }
 

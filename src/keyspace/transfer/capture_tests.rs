@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::clock::Timestamp;
+use crate::hash_secret::HashSecret;
 use crate::keyspace::dice::Dice;
-use crate::keyspace::terms::{Applied, HashSecret, Value};
+use crate::keyspace::terms::{Applied, Value};
 
 const TAGS: [&str; 3] = ["b", "c", "a"];
 const DATABASES: [u8; 3] = [0, 1, 7];

@@ -19,6 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
+use crate::collections::CollectTree;
 use crate::keyspace::shape::Shape;
 use crate::keyspace::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SharedValue, SubTable};
 use crate::keyspace::terms::Value;
@@ -196,7 +197,7 @@ impl Delta {
     /// All that has to be compared of two sub-tables that are yet to be looked at, if the newer knows.
     fn changed_hashes(&self, older: &Arc<SubTable>, newer: &SubTable) -> Option<BTreeSet<u32>> {
         let are_whole = self.older_at.record == 0 && self.newer_at.record == 0 && self.used_since.is_none();
-        Some(newer.changes_since(older).filter(|_| are_whole)?.iter().copied().collect())
+        Some(newer.changes_since(older).filter(|_| are_whole)?.iter().copied().collect_tree())
     }
 
     fn at_same_table(&self, older: &Arc<SubTable>, newer: &Arc<SubTable>) -> bool {

@@ -1,10 +1,11 @@
 //! A keyspace that takes in every delta of another one holds the same, whatever happens between them.
 
 use crate::clock::Timestamp;
+use crate::hash_secret::HashSecret;
 use crate::keyspace::entry::Lookup;
 use crate::keyspace::storage::{PIECE_BYTES, Patch};
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
+use crate::keyspace::terms::{Position, SlotState, Time, Value};
 use crate::keyspace::transfer::delta::{Delta, Encoded};
 use crate::keyspace::transfer::export::BucketExport;
 use crate::random::simulated::Chance;

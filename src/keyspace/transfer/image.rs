@@ -1,4 +1,4 @@
-//! The keys of some slots as of one instant, for backups.
+//! The keys of some slots as of one instant, for RDB files.
 //!
 //! An image shares its memory with the keyspace. While it lives, writers copy the sub-tables and tree nodes that they
 //! change, so it costs memory only for what has changed since.
@@ -7,7 +7,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::AnyValue;
 use crate::keyspace::shape::ValueType;
-use crate::keyspace::storage::Record;
+use crate::keyspace::storage::{Bucket, Record};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::transfer::export::BucketExport;
 use crate::slot::{Slot, SlotSet};
@@ -28,10 +28,12 @@ pub struct ImageKey<'a> {
 }
 
 impl Keyspace {
-    /// § The caller keeps ops from being applied during the call, and names only slots that are owned.
+    /// § The caller keeps ops from being applied during the call, and names only slots whose data is whole. A slot that
+    /// waits for the outcome of a move is whole, although the keyspace's counters leave its keys out.
     pub fn image(&self, slots: SlotSet, stamp: Timestamp) -> Image {
-        let occupied = slots.iter().flat_map(Slot::key_slots).filter(|key_slot| self.keys_in_slot(*key_slot) > 0);
-        Image { slots, stamp, buckets: occupied.map(|key_slot| self.export(key_slot)).collect() }
+        let export = |bucket: &Bucket| (!bucket.databases().all(Bucket::is_empty)).then(|| BucketExport::of(bucket));
+        let buckets = slots.iter().flat_map(Slot::key_slots).filter_map(|key_slot| self.read(key_slot, export));
+        Image { slots, stamp, buckets: buckets.collect() }
     }
 }
 
@@ -46,12 +48,12 @@ impl Image {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = ImageKey<'_>> {
-        self.buckets.iter().flat_map(|bucket| live_keys(bucket, self.stamp))
+        self.buckets.iter().flat_map(|bucket| bucket.live_keys(self.stamp))
     }
 
     /// Visits the keys until `visit` returns `None`, and releases each bucket after its last key.
     pub fn drain(self, mut visit: impl FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
-        self.buckets.into_iter().try_for_each(|bucket| live_keys(&bucket, self.stamp).try_for_each(&mut visit))
+        self.buckets.into_iter().try_for_each(|bucket| bucket.live_keys(self.stamp).try_for_each(&mut visit))
     }
 }
 
@@ -74,7 +76,10 @@ impl ImageKey<'_> {
     }
 }
 
-fn live_keys(bucket: &BucketExport, stamp: Timestamp) -> impl Iterator<Item = ImageKey<'_>> {
-    let live = bucket.records().filter(move |(_, record)| record.gone_at().is_none_or(|at| at > stamp));
-    live.map(|(database, record)| ImageKey { database, record, hasher: bucket.member_hasher() })
+impl BucketExport {
+    /// The keys that are not due at `stamp`.
+    pub(crate) fn live_keys(&self, stamp: Timestamp) -> impl Iterator<Item = ImageKey<'_>> {
+        let live = self.records().filter(move |(_, record)| record.gone_at().is_none_or(|at| at > stamp));
+        live.map(|(database, record)| ImageKey { database, record, hasher: self.member_hasher() })
+    }
 }

@@ -17,6 +17,11 @@ impl Keyspace {
     /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and the importer sets
     /// it at the end. Until then the bucket stays absent, and refuses reads of its incomplete data.
     pub fn import(&self, piece: &[u8]) -> Result<(), ImportError> {
+        self.import_counted(piece).map(drop)
+    }
+
+    /// Also returns the memory that the piece has added. The keyspace's own count leaves absent buckets out.
+    pub(crate) fn import_counted(&self, piece: &[u8]) -> Result<u64, ImportError> {
         let mut bytes = Cursor(piece);
         let number = u16::from_le_bytes(bytes.array()?);
         let key_slot = KeySlot::new(number).ok_or(ImportError::KeySlot(number))?;
@@ -31,12 +36,14 @@ impl Keyspace {
         if !bytes.0.is_empty() {
             return Err(ImportError::Trailing(bytes.0.len()));
         }
-        self.change(key_slot, |bucket| {
+        Ok(self.change(key_slot, |bucket| {
             let database = bucket.database_mut(state >> 4);
+            let bytes_before = database.size.bytes;
             records.into_iter().for_each(|record| record.make(database));
+            let added_bytes = database.size.bytes.saturating_sub(bytes_before);
             bucket.position = position;
-        });
-        Ok(())
+            added_bytes
+        }))
     }
 
     fn read_record<'a>(&self, bytes: &mut Cursor<'a>, key_slot: KeySlot) -> Result<Restored<'a>, ImportError> {

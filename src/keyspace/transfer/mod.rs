@@ -2,8 +2,8 @@
 //!
 //! | files | hold |
 //! |---|---|
-//! | `export`, `import`, `capture` | snapshots |
-//! | `image` | backups |
+//! | `export`, `import`, `capture` | snapshots and backups |
+//! | `image` | the keys of an RDB file |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
 
@@ -21,6 +21,7 @@ mod shape_tests;
 mod splice;
 mod stage;
 
+pub(crate) use capture::ParkedCapture;
 pub use capture::{Captures, SnapshotCapture};
 pub use delta::{Delta, Encoded};
 pub use export::BucketExport;

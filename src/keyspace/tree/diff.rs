@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::collections::CollectTree;
 use crate::keyspace::tree::node::{Node, Tree};
 
 /// Ranks of the older tree that may have become those ranks of the newer. Between runs the trees are equal.
@@ -47,7 +48,7 @@ impl Tree {
 /// The rank at which each of these adjacent nodes starts.
 fn ranks_by_address(nodes: &[&Tree]) -> BTreeMap<usize, usize> {
     let starts = nodes.iter().scan(0, |rank, node| Some(std::mem::replace(rank, *rank + node.len())));
-    nodes.iter().map(|node| node.address()).zip(starts).collect()
+    nodes.iter().map(|node| node.address()).zip(starts).collect_tree()
 }
 
 /// Replaces each node of this height that the other tree lacks by its children.

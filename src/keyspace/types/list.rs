@@ -280,9 +280,9 @@ fn first_run(mut matches: impl Iterator<Item = bool>, most: usize) -> Option<Ran
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hash_secret::HashSecret;
     use crate::keyspace::collection::MemberHasher;
     use crate::keyspace::dice::Dice;
-    use crate::keyspace::terms::HashSecret;
 
     fn empty() -> List {
         Collection::new(ValueType::List, MemberHasher::new(HashSecret([1; 4]))).into()

@@ -103,7 +103,7 @@ pub fn scan(table: &Tree, cursor: u64, count: usize) -> (u64, Range<usize>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::terms::HashSecret;
+    use crate::hash_secret::HashSecret;
 
     #[test]
     fn members_of_any_length_keep_their_values() {

@@ -7,17 +7,24 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::keyspace::{DefragmentCursor, Relocation};
+use crate::ledger::Balance;
 use crate::node::resident::policy::Pace;
 use crate::server::Shared;
+use crate::task::Spawn;
 
 /// How long `advance` works and rests before it returns.
 const STINT: Duration = Duration::from_millis(100);
 /// The longest that a worker's other tasks wait. Both are well below the heartbeat interval.
 const GENTLE_WORK_MAX: Duration = Duration::from_millis(1);
 const URGENT_WORK_MAX: Duration = Duration::from_millis(20);
+/// The charge is measured whenever this much has moved.
+const MEASURED_BYTES: u64 = 1 << 20;
 
 pub struct Pass {
     pub pace_if_pressed: Pace,
+    pub freed_bytes_before: u64,
+    /// § Moving a record takes memory before it returns any. The pass ends if the charge stays above this.
+    charge_bytes_max: u64,
     /// The groups that are left; the cursor is in the last.
     groups: Vec<GroupId>,
     cursor: DefragmentCursor,
@@ -28,15 +35,30 @@ pub struct Pass {
 }
 
 impl Pass {
-    pub fn new(shared: &Shared, pace_if_pressed: Pace) -> Self {
+    pub fn new(shared: &Shared, pace_if_pressed: Pace, freed_bytes_before: u64) -> Self {
         let groups = shared.replication.replicas.groups().iter().map(|group| group.id()).collect();
         let (cursor, relocation) = Default::default();
-        Self { pace_if_pressed, groups, cursor, relocation, began: Instant::now(), paused: Instant::now() }
+        let Balance { limit_bytes, reserve_bytes, charge_bytes, .. } = shared.replication.replicas.ledger().balance();
+        let charge_bytes_max =
+            (limit_bytes - reserve_bytes / 2).max(charge_bytes.midpoint(limit_bytes)).max(charge_bytes);
+        Self {
+            pace_if_pressed,
+            freed_bytes_before,
+            charge_bytes_max,
+            groups,
+            cursor,
+            relocation,
+            began: Instant::now(),
+            paused: Instant::now(),
+        }
     }
 
     /// False when the pass is over.
     pub async fn advance(&mut self, shared: &Shared, pace: Pace) -> bool {
         let ends = Instant::now() + STINT;
+        if shared.replication.replicas.ledger().measure().charge_bytes > self.charge_bytes_max {
+            return false;
+        }
         while let Some(id) = self.groups.last() {
             if self.advance_in(shared, *id, pace, ends).await {
                 return true;
@@ -55,16 +77,24 @@ impl Pass {
         let (mut cursor, mut relocation, runtime) =
             (self.cursor, std::mem::take(&mut self.relocation), group.runtime.clone());
         let mut paused = self.paused;
+        let (ledger, charge_bytes_max) = (shared.replication.replicas.ledger().clone(), self.charge_bytes_max);
         let stint = async move {
-            let mut goes_on = true;
+            let (mut goes_on, mut has_room, mut measured_at) = (true, true, relocation.moved_bytes());
             loop {
                 let rests = Instant::now() + work_time(pace, paused.elapsed());
-                while goes_on && Instant::now() < rests && !group.keyspace().index_backlog().holds_up_defragmentation()
+                while goes_on
+                    && has_room
+                    && Instant::now() < rests
+                    && !group.keyspace().index_backlog().holds_up_defragmentation()
                 {
                     goes_on = group.keyspace().defragment(&mut cursor, &mut relocation);
+                    if relocation.moved_bytes() >= measured_at + MEASURED_BYTES {
+                        (has_room, measured_at) =
+                            (ledger.measure().charge_bytes <= charge_bytes_max, relocation.moved_bytes());
+                    }
                 }
                 paused = Instant::now();
-                if !goes_on || paused >= ends {
+                if !goes_on || !has_room || paused >= ends {
                     break;
                 }
                 tokio::time::sleep(rest_time(pace)).await;
@@ -72,7 +102,7 @@ impl Pass {
             (goes_on, cursor, relocation, paused)
         };
         let mut task = JoinSet::new();
-        task.spawn_on(stint, &runtime);
+        task.start_on(stint, &runtime);
         // It fails only when the worker is stopping.
         let Some(Ok((goes_on, cursor, relocation, paused))) = task.join_next().await else { return false };
         (self.cursor, self.relocation, self.paused) = (cursor, relocation, paused);

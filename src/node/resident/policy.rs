@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::ledger::{Balance, Part, signed};
+
 /// An excess above this, plus a tenth of the data, is urgent.
 const PRESSED_BYTES: u64 = 48 << 20;
 /// Less than this, plus `GAIN_PART` of the data, is not worth a pass.
@@ -19,6 +21,8 @@ const RESHAPED_PART: u64 = 32;
 /// Between two gentle passes, if the data has changed its shape and if only the excess has grown.
 const RESHAPED_PAUSE: Duration = Duration::from_secs(3);
 const GROWN_PAUSE: Duration = Duration::from_secs(20);
+/// Between two urgent passes during a transfer, which may share what they would move.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
@@ -105,6 +109,12 @@ impl Policy {
         is_wanted.then_some(Pace::Gentle)
     }
 
+    /// Whether the gaps are what makes memory short, now that the free pages are returned.
+    pub fn needs_pass(&self, balance: &Balance, is_awaited: bool, now: Instant) -> bool {
+        let is_pausing = balance.part_bytes[Part::Transfers as usize] > 0 && now < self.passed + TRANSFER_PAUSE;
+        is_short(balance, is_awaited) && balance.gap_bytes > balance.working_bytes / 4 && !is_pausing
+    }
+
     /// Changes during a pass count towards the next one.
     pub fn begin_pass(&mut self, reading: Reading) {
         (self.data_bytes_max, self.keys_max) = (reading.data_bytes, reading.keys);
@@ -113,6 +123,11 @@ impl Policy {
     pub fn note_pass(&mut self, after: Reading, now: Instant) {
         (self.excess_bytes_min, self.passed) = (after.excess_bytes(), now);
     }
+}
+
+/// Whether something waits for memory, or writers will soon be slowed.
+pub fn is_short(balance: &Balance, is_awaited: bool) -> bool {
+    is_awaited || balance.free_bytes < signed(balance.wanted_bytes.max(balance.working_bytes / 3 * 2))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Boottime;
 use crate::cluster::ReplicaId;
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::types::{LeaderId, StoredMembership};
 
 /// A disk that takes longer than this for one write counts as hung, not merely slow.
@@ -25,11 +26,12 @@ pub struct Acks(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    followers: BTreeMap<ReplicaId, Acked>,
+    followers: SortedMap<ReplicaId, Acked>,
     /// The *front*: just enough followers to make a quorum with the leader. Entries are sent to them first.
     front: Vec<ReplicaId>,
     /// The snapshots that are being sent, or were sent recently, by recipient.
-    snapshots: BTreeMap<ReplicaId, Sent>,
+    snapshots: SortedMap<ReplicaId, Sent>,
+    hold_count: u64,
     /// Whether followers sync entries before they acknowledge them.
     are_durable: bool,
     /// Followers that have lost entries which they had acknowledged.
@@ -40,6 +42,8 @@ struct State {
 struct Sent {
     /// The index of the last entry that the snapshot's file covers.
     index: u64,
+    /// Tells this transfer from an earlier one to the same replica.
+    number: u64,
     /// When the transfer completed or was abandoned.
     ended: Option<Boottime>,
 }
@@ -48,16 +52,34 @@ struct Sent {
 pub struct Hold {
     acks: Arc<Acks>,
     replica: ReplicaId,
+    number: u64,
+    outlasts_guard: bool,
 }
 
 /// How long a hold lasts after its snapshot was sent. Replication resumes within that time, and openraft does not
 /// purge entries that it is sending.
 const HELD_AFTER: Duration = Duration::from_secs(5);
 
+impl Hold {
+    /// Makes the hold end with this guard, unless `note_delivered` is called. A live snapshot is never sent twice.
+    pub(crate) fn only_if_delivered(mut self) -> Self {
+        self.outlasts_guard = false;
+        self
+    }
+
+    pub(crate) fn note_delivered(&mut self) {
+        self.outlasts_guard = true;
+    }
+}
+
 impl Drop for Hold {
     fn drop(&mut self) {
-        if let Some(sent) = self.acks.0.lock().snapshots.get_mut(&self.replica) {
+        let snapshots = &mut self.acks.0.lock().snapshots;
+        if let Some(sent) = snapshots.get_mut(&self.replica).filter(|sent| sent.number == self.number) {
             sent.ended = Some(Boottime::now());
+            if !self.outlasts_guard {
+                snapshots.remove(&self.replica);
+            }
         }
     }
 }
@@ -158,8 +180,8 @@ impl Acks {
     }
 
     /// Chooses the front: just enough other voters to make a quorum with the leader. They are taken in the order of
-    /// `turns`, with slow followers last. That is the election order of `raft/group/leader_transfer.rs`, so the first
-    /// follower to stand for election has the longest log.
+    /// `turns`, with slow followers last. That is the election order of `group/replica/leader_transfer.rs`, so the
+    /// first follower to stand for election has the longest log.
     pub fn form_front(&self, membership: &StoredMembership, mut turns: Vec<ReplicaId>) {
         let mut state = self.0.lock();
         let [voters] = membership.membership().get_joint_config().as_slice() else {
@@ -188,8 +210,22 @@ impl Acks {
 
     /// Records the start of sending a snapshot whose file covers entries up to `index`, and holds the later entries.
     pub fn hold(self: &Arc<Self>, replica: ReplicaId, index: u64) -> Hold {
-        self.0.lock().snapshots.insert(replica, Sent { index, ended: None });
-        Hold { acks: self.clone(), replica }
+        let mut state = self.0.lock();
+        state.hold_count += 1;
+        let number = state.hold_count;
+        state.snapshots.insert(replica, Sent { index, number, ended: None });
+        Hold { acks: self.clone(), replica, number, outlasts_guard: true }
+    }
+
+    /// Whether a snapshot was on its way to `replica` at any time from `since` on.
+    pub(crate) fn has_sent_snapshot_since(&self, replica: ReplicaId, since: Boottime) -> bool {
+        self.0.lock().snapshots.get(&replica).is_some_and(|sent| sent.ended.is_none_or(|ended| ended >= since))
+    }
+
+    /// The last entry of the snapshot that `replica` is being sent, or has only just received.
+    pub(crate) fn held_for(&self, replica: ReplicaId) -> Option<u64> {
+        self.held()?;
+        self.0.lock().snapshots.get(&replica).map(|sent| sent.index)
     }
 
     /// The last entry that may be purged while snapshots are being sent. `None` if no snapshot holds entries.
@@ -224,7 +260,7 @@ impl Acks {
     pub fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
         let (state, now) = (self.0.lock(), Boottime::now());
         let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
-        acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect()
+        acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect_tree()
     }
 
     /// The latest time at or after which a quorum of every voter set has acknowledged `leader`, whose replica is `own`.

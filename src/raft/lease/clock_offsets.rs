@@ -4,12 +4,11 @@
 //! stamp while it was current, so the group takes its time from the wall clock. If it trusted one machine whose clock
 //! was an hour ahead after a power cut, it would expire an hour's worth of keys at once.
 
-use std::collections::BTreeMap;
-
 use parking_lot::Mutex;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 
 /// For each connected node, its wall clock minus this node's boot time, in milliseconds. Network delay makes a clock
 /// look slightly behind.
@@ -17,7 +16,7 @@ use crate::cluster::NodeId;
 /// § The offsets are not relative to this node's wall clock. If that were stepped, every peer's clock would seem to
 /// move with it until the peer's next report.
 #[derive(Debug, Default)]
-pub struct Walls(Mutex<BTreeMap<NodeId, i64>>);
+pub struct Walls(Mutex<SortedMap<NodeId, i64>>);
 
 impl Walls {
     pub fn learn(&self, peer: NodeId, wall: Timestamp) {

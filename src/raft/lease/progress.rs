@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::cluster::ReplicaId;
 use crate::planted::{self, Bug};
@@ -26,8 +27,20 @@ pub struct Progress {
     awaited_changed: Notify,
     /// On a leader with time to spare: every follower is sent each entry at once.
     is_eager: AtomicBool,
+    is_short_of_memory: AtomicBool,
+    refused: Mutex<Option<RefusedAppend>>,
+    lacks_keys: AtomicBool,
     #[cfg(test)]
     pub delay_ms: AtomicU64,
+}
+
+/// An append that there was no memory to receive. It matters until the log has grown.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RefusedAppend {
+    pub bytes: u64,
+    /// The log's last entry.
+    pub behind: Option<LogId>,
+    pub since: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +74,45 @@ impl Progress {
 
     pub fn is_eager(&self) -> bool {
         self.is_eager.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_short_of_memory(&self, is_short: bool) {
+        self.is_short_of_memory.store(is_short, Ordering::SeqCst);
+    }
+
+    /// Whether the replica waits for memory before it applies or loads more.
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        self.is_short_of_memory.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether this is the first refusal behind that entry.
+    pub(crate) fn note_refused(&self, bytes: u64, behind: Option<LogId>) -> bool {
+        let mut refused = self.refused.lock();
+        let is_first = refused.is_none_or(|known| known.behind != behind);
+        if is_first {
+            *refused = Some(RefusedAppend { bytes, behind, since: Instant::now() });
+        }
+        is_first
+    }
+
+    pub(crate) fn refused(&self) -> Option<RefusedAppend> {
+        *self.refused.lock()
+    }
+
+    /// Set from when the replica drops its keys for a snapshot until its new copy is whole. That counts as one install.
+    pub(crate) fn set_lacks_keys(&self, lacks_keys: bool) {
+        if self.lacks_keys.swap(lacks_keys, Ordering::SeqCst) != lacks_keys {
+            self.installs.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn lacks_keys(&self) -> bool {
+        self.lacks_keys.load(Ordering::SeqCst)
+    }
+
+    /// § A replica that could not serve never stands for election. It still votes for others.
+    pub(crate) fn may_stand(&self) -> bool {
+        !self.is_short_of_memory() && (!self.lacks_keys() || planted::is(Bug::ElectedWithoutKeys))
     }
 
     pub fn applied(&self) -> Option<LogId> {

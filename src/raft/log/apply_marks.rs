@@ -27,6 +27,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
+use crate::collections::CollectTree;
 use crate::raft::disk::private_file;
 use crate::raft::log::format::LogKey;
 use crate::raft::log::node_log::Recovered;
@@ -152,7 +153,7 @@ impl ApplyMarks {
     /// `last_index` is that of the last entry in the replica's log, if it has any.
     pub(crate) fn of_replica(self: &Arc<Self>, key: LogKey, last_index: Option<u64>) -> ReplicaMarks {
         let own = (0..).zip(&self.suspects).filter(|(_, suspect)| suspect.key == key);
-        let suspects: BTreeMap<u64, u64> = own.map(|(cell, suspect)| (suspect.index, cell)).collect();
+        let suspects: BTreeMap<u64, u64> = own.map(|(cell, suspect)| (suspect.index, cell)).collect_tree();
         let marked_count = if self.died_in_replay || !suspects.is_empty() { u64::MAX } else { LAST_ENTRY_COUNT };
         let found = |last_index: u64| Replay::Found { from_index: last_index.saturating_sub(marked_count), last_index };
         let watch = Watch { replay: last_index.map_or(Replay::Over, found), suspects, traced: None };

@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 
 use crate::raft::log::place::Found;
-use crate::raft::log::store::GroupLog;
+use crate::raft::log::store::{GroupLog, READ_BYTES_MAX, read};
 use crate::raft::types::{Batch, Entry, LogId, TypeConfig};
 
 /// The entries of one apply, with each stub replaced by the entry in the log.
@@ -28,18 +28,41 @@ impl<S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin> Committed
     }
 
     pub async fn next(&mut self) -> io::Result<Option<EntryResponder<TypeConfig>>> {
-        let Some((entry, responder)) = self.stubs.next().await.transpose()? else { return Ok(None) };
-        let is_stub = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.is_empty());
-        Ok(Some((if is_stub { self.load(entry.log_id).await? } else { entry }, responder)))
+        self.next_with_room(|_, _| std::future::ready(Ok(Some(())))).await
     }
 
-    async fn load(&mut self, log_id: LogId) -> io::Result<Entry> {
+    /// Awaits `room` before a large entry is read from disk, and holds its result during the read. If that is
+    /// `None`, the entry stays a stub.
+    pub async fn next_with_room<T, F: Future<Output = io::Result<Option<T>>>>(
+        &mut self,
+        room: impl FnOnce(LogId, u64) -> F,
+    ) -> io::Result<Option<EntryResponder<TypeConfig>>> {
+        let Some((entry, responder)) = self.stubs.next().await.transpose()? else { return Ok(None) };
+        let is_stub = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.is_empty());
+        Ok(Some((if is_stub { self.load(entry.log_id, room).await? } else { entry }, responder)))
+    }
+
+    async fn load<T, F: Future<Output = io::Result<Option<T>>>>(
+        &mut self,
+        log_id: LogId,
+        room: impl FnOnce(LogId, u64) -> F,
+    ) -> io::Result<Entry> {
         if let Some(entry) = self.read.find(|entry| entry.log_id == log_id) {
             return Ok(entry);
         }
         // Read no further than this apply goes, because later entries may not be committed.
         let end = log_id.index + 1 + self.stubs.size_hint().0 as u64;
-        let entries = self.log.entries(log_id.index, end).await?;
+        let found = self.log.places(log_id.index, end)?;
+        let _room = match found[..] {
+            [Found::Away { length, .. }] if length as u64 > READ_BYTES_MAX => {
+                match room(log_id, length as u64).await? {
+                    None => return Ok(Entry { log_id, payload: EntryPayload::Normal(Batch::default()) }),
+                    room => room,
+                }
+            }
+            _ => None,
+        };
+        let entries = read(found).await?;
         self.log.tail.lock().applied_end = log_id.index + entries.len() as u64;
         self.read = entries.into_iter();
         let missing = || io::Error::other(format!("the committed entry {log_id} is not in the log"));

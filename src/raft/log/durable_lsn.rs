@@ -65,6 +65,8 @@ impl DurableLsn {
     }
 
     pub fn write(&mut self, durable: u64) -> Result<(), LogError> {
+        // § With a lower value, the next start would take corruption for a torn write.
+        assert!(durable >= self.lsn, "the durable LSN falls from {} to {durable}", self.lsn);
         let lsn = durable.to_le_bytes();
         let bytes = [&lsn[..], &crc32fast::hash(&lsn).to_le_bytes()].concat();
         match self.file.write_at(&bytes, 0).map_err(|error| LogError::io("write", &self.path, error)) {

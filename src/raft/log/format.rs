@@ -198,6 +198,12 @@ pub fn read_batch(bytes: &[u8]) -> Option<SealedBatch<'_>> {
     Some(SealedBatch { header, crc: fields.get_u32_le(), body })
 }
 
+/// The length, with its header, of the batch that `header` begins.
+pub fn batch_bytes(header: &[u8]) -> Option<usize> {
+    let body_bytes = header.strip_prefix(&BATCH_MAGIC)?.try_get_u32_le().ok()?;
+    Some(BATCH_HEADER_BYTES + body_bytes as usize)
+}
+
 /// Offsets in `bytes` at which a batch may begin.
 pub fn batch_offsets(bytes: &[u8]) -> impl Iterator<Item = usize> {
     bytes.windows(BATCH_MAGIC.len()).enumerate().filter(|(_, four)| *four == BATCH_MAGIC).map(|(offset, _)| offset)

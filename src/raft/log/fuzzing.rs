@@ -8,7 +8,6 @@ use super::disk::RealDisk;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, Salt, put_record, seal, segment_header, take_record};
 use super::recover::{Replayed, replay};
 use super::segments::segment_path;
-use crate::raft::fuzzing::blocks;
 
 /// Checks two properties:
 /// * Every record that decodes survives a round trip through the encoder.
@@ -57,4 +56,16 @@ fn recover_twice(path: &PathBuf, bytes: &[u8]) {
 fn found(replayed: &Replayed) -> String {
     let tails = replayed.tails.iter().map(|(key, tail)| (key, tail.vote, tail.purged, tail.last(), tail.bytes()));
     format!("{:?} {} {}", tails.collect::<Vec<_>>(), replayed.end.lsn, replayed.end.crc)
+}
+
+/// Splits the input into blocks, each a two-byte length followed by that many bytes. Also returns the leftover bytes.
+pub fn blocks(mut input: &[u8]) -> (Vec<&[u8]>, &[u8]) {
+    let mut blocks = Vec::new();
+    while let Some((length, rest)) = input.split_first_chunk::<2>()
+        && let Some((block, behind)) = rest.split_at_checked(usize::from(u16::from_le_bytes(*length)))
+    {
+        blocks.push(block);
+        input = behind;
+    }
+    (blocks, input)
 }

@@ -1,11 +1,11 @@
 //! What the log has recorded of each replica, and which old segments that leaves unneeded. `segments.rs` has the files.
 
-use std::collections::{BTreeMap, btree_map::Entry};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::collections::SortedMap;
 use crate::raft::log::format::LogKey;
 use crate::raft::types::{LogId, Vote};
 
@@ -33,7 +33,7 @@ impl Mark {
     }
 }
 
-pub type Marks = BTreeMap<LogKey, Mark>;
+pub type Marks = SortedMap<LogKey, Mark>;
 
 /// A segment that is not written any more.
 #[derive(Debug)]
@@ -58,17 +58,16 @@ impl OldSegment {
 }
 
 /// For each replica, the highest index of the entries that lie at least partly in a segment.
-pub type Highest = BTreeMap<LogKey, u64>;
+pub type Highest = SortedMap<LogKey, u64>;
 
 /// Lowers a replica's highest index after a truncation. § Truncated entries must not keep a segment alive. A leader
 /// that was cut off may have logged many entries that no other replica has. They would pin their segments, and all
 /// later ones, until the group's log reached the same index again.
 pub fn drop_from(highest: &mut Highest, key: LogKey, from: u64) {
-    if let Entry::Occupied(mut highest) = highest.entry(key) {
-        match from.checked_sub(1) {
-            Some(last) => *highest.get_mut() = last.min(*highest.get()),
-            None => drop(highest.remove()),
-        }
+    match (highest.get_mut(&key), from.checked_sub(1)) {
+        (Some(index), Some(last)) => *index = last.min(*index),
+        (Some(_), None) => drop(highest.remove(&key)),
+        (None, _) => (),
     }
 }
 

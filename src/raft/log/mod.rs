@@ -16,6 +16,7 @@
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
 //! | `durable_lsn` | the file that tells the next start how far the log was synced |
 //! | `recover` | reading the segments at start, and telling a torn tail from corruption |
+//! | `window` | the piece of a segment that recovery has in memory |
 //! | `search` | searching past damage for a batch that proves corruption |
 //! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
 //! | `history` | old segments and snapshots that `--history` keeps |
@@ -25,6 +26,7 @@
 //! | `node_log` | opening and closing the log, and the replicas' handles |
 //! | `failed_sync` | the marker file for a sync that failed after its writes were acknowledged |
 //! | `apply_marks` | the file that tells the next start which entries the process died in |
+//! | `write_trace` | the times at which sampled writes pass their stages |
 //! | `error` | the log's errors |
 
 mod apply_marks;
@@ -63,6 +65,8 @@ mod tests;
 mod tests_faults;
 #[cfg(test)]
 mod tests_moved;
+mod window;
+mod write_trace;
 mod writer;
 
 pub(crate) use apply_marks::{ReplicaMarks, Suspect};
@@ -83,3 +87,4 @@ pub use segments::first_lsn;
 pub use simulated::{SimulatedLog, SimulatedWriter};
 pub use space::{Space, watch_space};
 pub use store::{GroupLog, READ_BYTES_MAX, WRITTEN_AGAIN_MAX};
+pub(crate) use write_trace::WriteTrace;

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 
 use crate::cluster::{GroupId, ReplicaId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::planted::{self, Bug};
 use crate::raft::disk::{create_directory, private_file, sync_directory};
 use crate::raft::log::apply_marks::ApplyMarks;
@@ -93,7 +94,7 @@ struct Closer {
     _lock: Option<File>,
 }
 
-pub type Tails = BTreeMap<LogKey, Arc<Mutex<Tail>>>;
+pub type Tails = SortedMap<LogKey, Arc<Mutex<Tail>>>;
 
 /// Cheap to clone; all clones are the same log.
 #[derive(Clone)]
@@ -175,7 +176,7 @@ impl NodeLog {
         });
         let power_loss_suspected = !options.accept_loss && (cut_short || sync_failed);
         let recovered = Recovered {
-            replicas: tails.iter().map(|(key, tail)| (*key, tail.last().max(tail.snapshot))).collect(),
+            replicas: tails.iter().map(|(key, tail)| (*key, tail.last().max(tail.snapshot))).collect_tree(),
             dropped_tail: dropped,
             power_loss_suspected,
             stopped_cleanly: clean,
@@ -244,6 +245,11 @@ impl NodeLog {
         self.apply_marks.as_ref()
     }
 
+    /// Lowers the limit on the entries that wait for the disk, and on the large entries that wait for apply.
+    pub(crate) fn limit_backlog(&self, bytes: u64) {
+        self.queue.lower_limit(bytes);
+    }
+
     pub fn count_in_memory(&self) -> usize {
         self.tails_in_memory.lock().len()
     }
@@ -268,7 +274,7 @@ impl NodeLog {
         let segments_max = bytes_max.div_ceil(self.segment_bytes) + SEGMENTS_SPARE;
         let old = self.old_contents.lock().clone();
         let excess = (old.len() + 1).saturating_sub(usize::try_from(segments_max).unwrap_or(usize::MAX));
-        let mut highest = BTreeMap::<LogKey, u64>::new();
+        let mut highest = SortedMap::<LogKey, u64>::new();
         for (key, index) in old.iter().take(excess).flat_map(|segment| segment.iter()) {
             let highest = highest.entry(*key).or_default();
             *highest = (*highest).max(*index);

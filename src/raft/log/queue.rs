@@ -1,10 +1,10 @@
 //! The writer's input queue. Each replica has its own lane and the lanes are served in turn, so that one group's 512 MB
 //! entry does not delay another group's vote. Hot path.
 //!
-//! The queue holds at most about `QUEUE_BYTES_MAX`; `append` waits for room beyond that. Votes, truncations and purges
-//! never wait: they are few and small.
+//! The queue holds at most about `QUEUE_BYTES_MAX`, and less under a low memory limit; `append` waits for room beyond
+//! that. Votes, truncations and purges never wait: they are few and small.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +14,12 @@ use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 
+use super::write_trace::WriteTrace;
+use crate::collections::SortedMap;
 use crate::metrics::NodeMetrics;
 use crate::raft::log::error::LogError;
 use crate::raft::log::format::{LogKey, Record};
 use crate::raft::log::tail::entry_bytes;
-use crate::raft::proposal::WriteTrace;
 use crate::raft::types::{Entry, LogId, TypeConfig};
 
 /// Limit on the bytes of entries that are appended but not yet written. The groups hold these entries in memory anyway;
@@ -77,7 +78,7 @@ impl Item {
 /// Each replica's items, in order. An emptied lane keeps its capacity, so steady traffic allocates nothing here.
 #[derive(Default)]
 pub struct Lanes {
-    lanes: BTreeMap<LogKey, VecDeque<Item>>,
+    lanes: SortedMap<LogKey, VecDeque<Item>>,
     items: usize,
 }
 
@@ -141,6 +142,10 @@ pub struct Queue {
     arrived: Condvar,
     /// Bytes of the entries not yet written, including those that the writer has already taken.
     bytes: AtomicU64,
+    bytes_max: AtomicU64,
+    /// The largest entry since the queue was last empty. It may exceed a lowered limit, because a waiting `append` also
+    /// holds up heartbeats.
+    largest_bytes: AtomicU64,
     room: Notify,
     full: metrics::Counter,
 }
@@ -159,6 +164,8 @@ impl Queue {
             state: Mutex::new(State { waiting: Lanes::default(), status: Status::Open }),
             arrived: Condvar::new(),
             bytes: AtomicU64::new(0),
+            bytes_max: AtomicU64::new(QUEUE_BYTES_MAX),
+            largest_bytes: AtomicU64::new(0),
             room: Notify::new(),
             full: NodeMetrics::limit_reached("log_queue"),
         }
@@ -187,17 +194,31 @@ impl Queue {
         self.enter(|lanes| {
             fill(&mut |item| {
                 self.bytes.fetch_add(item.entry_bytes(), Ordering::Relaxed);
+                self.largest_bytes.fetch_max(item.entry_bytes(), Ordering::Relaxed);
                 lanes.push(key, item);
             })
         })
     }
 
+    pub fn lower_limit(&self, bytes: u64) {
+        self.bytes_max.fetch_min(bytes, Ordering::Relaxed);
+    }
+
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    fn is_full(&self) -> bool {
+        let bytes_max = self.bytes_max() + self.largest_bytes.load(Ordering::Relaxed);
+        self.bytes.load(Ordering::Relaxed) >= bytes_max.min(QUEUE_BYTES_MAX)
+    }
+
     /// Waits until there is room for another append.
     pub async fn room(&self) {
-        while self.bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX {
+        while self.is_full() {
             self.full.increment(1);
             let room = self.room.notified();
-            if self.bytes.load(Ordering::Relaxed) < QUEUE_BYTES_MAX {
+            if !self.is_full() {
                 return;
             }
             room.await;
@@ -207,7 +228,10 @@ impl Queue {
     /// Records that the writer has written `bytes` of entries, and wakes waiting appends if there is room again.
     pub fn written(&self, bytes: u64) {
         let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if before >= QUEUE_BYTES_MAX && before - bytes < QUEUE_BYTES_MAX {
+        if before == bytes {
+            self.largest_bytes.store(0, Ordering::Relaxed);
+        }
+        if before >= self.bytes_max() && !self.is_full() {
             self.room.notify_waiters();
         }
     }
@@ -294,6 +318,17 @@ mod tests {
             .expect("a truncation does not wait for room");
         queue.written(entry_bytes(&entry(half)));
         assert!(futures_util::poll!(&mut waiting).is_ready());
+    }
+
+    #[test]
+    fn a_lowered_limit_leaves_room_beside_one_large_entry() {
+        let queue = Queue::new();
+        queue.lower_limit(10_000);
+        let is_full_after = |bytes| {
+            queue.push_all(KEY, |push| push(Item::Entry(entry(vec![0; bytes].into())))).expect("open");
+            queue.is_full()
+        };
+        assert_eq!([50_000, 6000, 6000].map(is_full_after), [false, false, true]);
     }
 
     #[tokio::test]

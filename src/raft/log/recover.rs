@@ -7,14 +7,11 @@
 //! * an intact batch after the damage, written when the damaged batch was known to be durable;
 //! * the durable LSN recorded beside the segments (`durable_lsn.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use openraft::EntryPayload;
-
-use crate::platform;
+use crate::collections::SortedMap;
 use crate::raft::log::disk::Disk;
 use crate::raft::log::durable_lsn;
 use crate::raft::log::error::LogError;
@@ -28,11 +25,9 @@ use crate::raft::log::place::{Piece, Place, SegmentFile};
 use crate::raft::log::search::tells_durable;
 use crate::raft::log::segments::{LogEnd, first_lsn};
 use crate::raft::log::tail::{Allowance, Tail};
+use crate::raft::log::window::Window;
 use crate::raft::log::writer::MOVED_BYTES_MIN;
-use crate::raft::types::{Batch, Entry, LogId};
-
-/// After a segment of at least this size has been read, its buffer is returned to the operating system at once.
-const RELEASED_BYTES_MIN: usize = 8 << 20;
+use crate::raft::types::{Entry, LogId};
 
 /// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
 /// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a
@@ -48,7 +43,7 @@ pub struct DroppedTail {
 /// The state recovered from the segments. All of it is durable.
 #[derive(Default)]
 pub struct Replayed {
-    pub tails: BTreeMap<LogKey, Tail>,
+    pub tails: SortedMap<LogKey, Tail>,
     pub end: LogEnd,
     pub dropped: Option<DroppedTail>,
     /// The start mark of the newest segment.
@@ -69,16 +64,17 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
     }
     let mut replay = Replay { memory_bytes, ..Replay::default() };
     for (number, (first_lsn, path)) in paths.iter().enumerate() {
-        let bytes = disk.read(path).map_err(|error| LogError::io("read", path, error))?;
         let file = disk.open(path).map_err(|error| LogError::io("open", path, error))?;
-        let sound =
-            replay.segment(Arc::new(SegmentFile { file: file.clone(), path: path.clone() }), *first_lsn, &bytes)?;
+        let segment = Arc::new(SegmentFile { file, path: path.clone() });
+        let mut window = Window::open(&segment)?;
+        let sound = replay.segment(&segment, *first_lsn, &mut window)?;
+        let mut rest: &[u8] = &[];
         if number + 1 == paths.len() {
             // § Rewrite the bytes that are not known to be durable, before the sync below. If an earlier sync of them
             // failed, the kernel has marked them clean and no later sync would write them. This applies after a clean
             // stop too, because the failed sync may have been that of the stop record.
-            let doubtful = file.write_at(&bytes[sound.durable..sound.bytes], sound.durable as u64);
-            doubtful.map_err(|error| LogError::io("write again the end of", path, error))?;
+            window.write_again(sound.durable..sound.bytes)?;
+            rest = window.read(sound.bytes, usize::MAX)?;
         }
         // A segment without a batch was interrupted while it was being created.
         let begun = sound.bytes > SEGMENT_HEADER_BYTES;
@@ -87,16 +83,11 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
             // An older segment is complete if its batches reach the next segment's first LSN. The rest is unused space.
             Some((next_lsn, _)) if begun && replay.replayed.end.lsn + 1 == *next_lsn => replay.keep(path, sound),
             Some(_) => return Err(replay.corrupt(path, &sound)),
-            None if begun && bytes[sound.bytes..].iter().all(|byte| *byte == 0) => replay.keep(path, sound),
+            None if begun && rest.iter().all(|byte| *byte == 0) => replay.keep(path, sound),
             // Older segments are deleted only after a newer one is durable. They are gone, so this one was durable.
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
-            None if replay.was_durable(&bytes, &sound) => return Err(replay.corrupt(path, &sound)),
-            None => replay.cut(disk, directory, path, sound, &bytes)?,
-        }
-        // § Otherwise the allocator keeps these pages, while the next segment and then the keyspace allocate new ones.
-        if bytes.len() >= RELEASED_BYTES_MIN {
-            drop(bytes);
-            platform::release_free_memory();
+            None if replay.was_durable(rest, &sound) => return Err(replay.corrupt(path, &sound)),
+            None => replay.cut(disk, directory, path, sound, rest)?,
         }
     }
     replay.finish(disk, directory)
@@ -112,10 +103,10 @@ struct Sound {
     highest: Highest,
 }
 
-/// A large entry of which only the beginning has been read.
+/// A large entry of which only the beginning has been read. Its bytes stay on disk until it is applied.
 struct Partial {
     log_id: LogId,
-    bytes: BytesMut,
+    length: usize,
     pieces: Vec<Piece>,
 }
 
@@ -123,8 +114,8 @@ struct Partial {
 struct Replay {
     memory_bytes: u64,
     replayed: Replayed,
-    partial: BTreeMap<LogKey, Partial>,
-    owed: BTreeMap<LogKey, Owed>,
+    partial: SortedMap<LogKey, Partial>,
+    owed: SortedMap<LogKey, Owed>,
 }
 
 /// Entries that lay at least partly in deleted segments. A later record must purge or truncate them.
@@ -139,11 +130,16 @@ struct Owed {
 struct Contradiction;
 
 impl Replay {
-    fn segment(&mut self, segment: Arc<SegmentFile>, first_lsn: u64, bytes: &[u8]) -> Result<Sound, LogError> {
+    fn segment(
+        &mut self,
+        segment: &Arc<SegmentFile>,
+        first_lsn: u64,
+        window: &mut Window<'_>,
+    ) -> Result<Sound, LogError> {
         let path = &segment.path;
-        let mut sound = Sound { salt: None, bytes: 0, durable: 0, highest: BTreeMap::new() };
+        let mut sound = Sound { salt: None, bytes: 0, durable: 0, highest: SortedMap::new() };
         let mut ends = VecDeque::new();
-        let salt = match read_segment_header(bytes) {
+        let salt = match read_segment_header(window.read(0, SEGMENT_HEADER_BYTES)?) {
             SegmentHeader::Sound(salt) => salt,
             SegmentHeader::Damaged => return Ok(sound),
             SegmentHeader::Version(version) => return Err(LogError::Version { path: path.to_owned(), version }),
@@ -156,7 +152,7 @@ impl Replay {
             // Earlier batches were deleted or never existed, so start counting from this segment.
             self.replayed.end.lsn = first_lsn.saturating_sub(1);
         }
-        while let Some(batch) = unseal(&bytes[sound.bytes..], salt) {
+        while let Some(batch) = unseal(window.batch(sound.bytes)?, salt) {
             let begins = sound.bytes == SEGMENT_HEADER_BYTES;
             let continues = batch.header.lsn == self.replayed.end.lsn + 1
                 && (batch.header.previous_crc == self.replayed.end.crc || (oldest && begins));
@@ -174,7 +170,7 @@ impl Replay {
                         Ok(())
                     }
                     record => {
-                        let piece = |bytes: &[u8]| Piece::new(&segment, bytes, end as u64);
+                        let piece = |bytes: &[u8]| Piece::new(segment, bytes, end as u64);
                         self.record(key, record, piece, &mut sound.highest)
                     }
                 };
@@ -269,9 +265,9 @@ impl Replay {
                 let rest = payload(&entry);
                 self.part(key, entry.log_id, offset, rest, piece(rest))?;
                 match self.partial.remove(&key) {
-                    Some(Partial { log_id, bytes, pieces }) => {
-                        let payload = EntryPayload::Normal(Batch(bytes.freeze()));
-                        self.entry(key, Entry { log_id, payload }, Some(Place::Parts(pieces.into())), highest)?;
+                    Some(Partial { log_id, length, pieces }) => {
+                        let tail = self.replayed.tails.entry(key).or_default();
+                        tail.replay_parts(log_id, length, Place::Parts(pieces.into())).map_err(|_| Contradiction)?;
                     }
                     None => self.owe(key, entry.log_id),
                 }
@@ -315,13 +311,13 @@ impl Replay {
         piece: Piece,
     ) -> Result<(), Contradiction> {
         if offset == 0 {
-            self.partial.insert(key, Partial { log_id, bytes: BytesMut::new(), pieces: Vec::new() });
+            self.partial.insert(key, Partial { log_id, length: 0, pieces: Vec::new() });
         }
         let Some(partial) = self.partial.get_mut(&key) else { return Ok(()) };
-        if partial.log_id != log_id || partial.bytes.len() as u64 != offset {
+        if partial.log_id != log_id || partial.length as u64 != offset {
             return Err(Contradiction);
         }
-        partial.bytes.extend_from_slice(bytes);
+        partial.length += bytes.len();
         partial.pieces.push(piece);
         Ok(())
     }
@@ -340,9 +336,8 @@ impl Replay {
     }
 
     /// Whether the first damaged batch is known to have been durable.
-    fn was_durable(&self, bytes: &[u8], sound: &Sound) -> bool {
+    fn was_durable(&self, rest: &[u8], sound: &Sound) -> bool {
         let damaged_lsn = self.replayed.end.lsn + 1;
-        let rest = &bytes[sound.bytes..];
         match sound.salt {
             Some(salt) => tells_durable(rest, salt, damaged_lsn),
             // Without the salt no batch can be verified, but a segment is synced before its second batch is written.
@@ -357,11 +352,11 @@ impl Replay {
         directory: &Path,
         path: &Path,
         sound: Sound,
-        bytes: &[u8],
+        rest: &[u8],
     ) -> Result<(), LogError> {
         let failed = |error| LogError::io("cut the torn end off", path, error);
         let offset = sound.bytes as u64;
-        let written = bytes[sound.bytes..].iter().rposition(|byte| *byte != 0);
+        let written = rest.iter().rposition(|byte| *byte != 0);
         let bytes = written.map_or(0, |last| last as u64 + 1);
         self.replayed.dropped = Some(DroppedTail { path: path.to_owned(), offset, bytes });
         if sound.bytes <= SEGMENT_HEADER_BYTES {
@@ -388,8 +383,8 @@ impl Replay {
     /// § Syncs the segments that were read. After a process crash their data may be only in the page cache, and the
     /// next segment will declare it durable. Also frees the space reserved past each segment's end: on a full disk,
     /// that is the only space available for the next segment and its votes.
-    fn finish(mut self, disk: &dyn Disk, directory: &Path) -> Result<Replayed, LogError> {
-        if let Some((key, Owed { index, .. })) = self.owed.pop_first() {
+    fn finish(self, disk: &dyn Disk, directory: &Path) -> Result<Replayed, LogError> {
+        if let Some((key, &Owed { index, .. })) = self.owed.iter().next() {
             let oldest = self.replayed.end.segments.front().map_or(directory, |segment| &segment.path);
             return Err(LogError::Missing { path: oldest.to_owned(), group: key.0.0, index });
         }

@@ -1,9 +1,8 @@
 //! Reads the intact parts of a log's segments, without changing them. The node may be running.
 //!
-//! Unlike recovery at start (`recover.rs`), this continues past damage and reports the gap. `raft/offline/chains.rs`
+//! Unlike recovery at start (`recover.rs`), this continues past damage and reports the gap. `offline/chains.rs`
 //! decides which of the later entries can still be used.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
@@ -12,6 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::BytesMut;
 use openraft::EntryPayload;
 
+use crate::collections::SortedMap;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::log::error::LogError;
 use crate::raft::log::format::{
@@ -45,7 +45,7 @@ pub enum Salvaged<'a> {
 
 /// Large entries whose last part is still to come: each one's id, first segment and bytes.
 #[derive(Default)]
-struct Partials(BTreeMap<LogKey, (LogId, usize, BytesMut)>);
+struct Partials(SortedMap<LogKey, (LogId, usize, BytesMut)>);
 
 /// Visits the contents of these segments in order. The log is known to have reached `durable_lsn`.
 pub fn salvage<B>(

@@ -5,7 +5,7 @@
 //! node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 
 use crate::clock::Boottime;
+use crate::collections::SortedMap;
 use crate::metrics::LogMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::blocking::rest;
@@ -456,7 +457,7 @@ impl Segments {
         self.room.take(reserved);
         file.write_at(&bytes, 0).map_err(|error| LogError::io("write", &path, error))?;
         let readable = Arc::new(SegmentFile { file: file.clone(), path: path.clone() });
-        Ok((Current { file, path, readable, salt, written, reserved, prepared: 0, highest: BTreeMap::new() }, crc))
+        Ok((Current { file, path, readable, salt, written, reserved, prepared: 0, highest: SortedMap::new() }, crc))
     }
 
     /// Removes a segment that could not be started. § A segment's name says where the previous segment ends, so the

@@ -12,7 +12,7 @@
 //! majority. Such a write could not commit, and its client could not be told the outcome. Reads, votes and heartbeats
 //! continue, and writes resume when there is space again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
+use crate::collections::SortedMap;
 use crate::metrics::NodeMetrics;
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::blocking::blocking;
@@ -45,9 +46,9 @@ pub struct Space {
     /// Free bytes in the log's folder or the snapshots', whichever has fewer. Each may be a file system of its own.
     folders_free: AtomicU64,
     /// Snapshots that did not fit.
-    refused: Mutex<BTreeMap<GroupId, Refused>>,
+    refused: Mutex<SortedMap<GroupId, Refused>>,
     /// The state that each connected peer last announced.
-    peers: Mutex<BTreeMap<NodeId, DiskSpace>>,
+    peers: Mutex<SortedMap<NodeId, DiskSpace>>,
     /// How far back `--history` reaches on this disk; `None` if it is off.
     pub(crate) history_seconds: Mutex<Option<u64>>,
 }
@@ -89,6 +90,11 @@ impl Space {
     /// True if this node's disk is low or full, so that writes may fail.
     pub fn is_short(&self) -> bool {
         is_short(self.own())
+    }
+
+    /// `None` if the disk is not measured, as on a node that keeps no data there.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        Some(self.folders_free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
 
     /// How many bytes the log and the snapshots may add before this node is short of space.

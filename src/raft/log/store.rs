@@ -16,6 +16,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use super::write_trace::TracedEntries;
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking;
 use crate::raft::disk::JOIN_OR_SALVAGE;
@@ -25,8 +26,7 @@ use crate::raft::log::format::{LogKey, Record, put_entry};
 use crate::raft::log::place::Found;
 use crate::raft::log::queue::{Item, Queue, Waiter};
 use crate::raft::log::segments::RESERVE_BYTES;
-use crate::raft::log::tail::{Gap, Tail, found_bytes};
-use crate::raft::proposal::TracedEntries;
+use crate::raft::log::tail::{Allowance, Gap, Tail, found_bytes};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
@@ -47,7 +47,7 @@ pub struct GroupLog {
     /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
     /// The sampled writes that wait to hear of their append and their commit.
-    pub(in crate::raft) traced: Arc<TracedEntries>,
+    pub(crate) traced: Arc<TracedEntries>,
 }
 
 /// Where a log's records are stored, in addition to the tail in memory.
@@ -68,7 +68,7 @@ impl Debug for GroupLog {
 
 impl GroupLog {
     /// How many entries with a batch have been appended since the log was opened.
-    pub(in crate::raft) fn batch_count(&self) -> u64 {
+    pub(crate) fn batch_count(&self) -> u64 {
         self.tail.lock().batch_count
     }
 
@@ -82,13 +82,22 @@ impl GroupLog {
     }
 
     /// How many entries are not purged.
-    pub(in crate::raft) fn entry_count(&self) -> u64 {
+    pub(crate) fn entry_count(&self) -> u64 {
         self.tail.lock().entry_count()
     }
 
     /// About how much memory this replica's log takes.
     pub fn resident_bytes(&self) -> u64 {
         self.tail.lock().resident_bytes()
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        matches!(self.backing, Backing::Disk(_))
+    }
+
+    /// Drops from memory all entries that can be read back.
+    pub(crate) fn drop_payloads(&self) {
+        self.tail.lock().move_to_disk(Allowance { applied_bytes: 0, bytes: 0, large_bytes: 0 }, usize::MAX);
     }
 
     /// Bytes of the entries that no snapshot covers.
@@ -230,7 +239,7 @@ impl GroupLog {
         self.places(start, end)?.into_iter().map(Found::read).collect()
     }
 
-    fn places(&self, start: u64, end: u64) -> io::Result<Vec<Found>> {
+    pub(super) fn places(&self, start: u64, end: u64) -> io::Result<Vec<Found>> {
         let (found, purged) = {
             let tail = self.tail.lock();
             let purged = start < end && tail.purged.is_some_and(|purged| start <= purged.index);
@@ -259,7 +268,7 @@ fn within(entries: impl Iterator<Item = Found>) -> Vec<Found> {
     entries.take_while(fits).collect()
 }
 
-async fn read(found: Vec<Found>) -> io::Result<Vec<Entry>> {
+pub(super) async fn read(found: Vec<Found>) -> io::Result<Vec<Entry>> {
     if found.iter().all(Found::is_here) {
         return found.into_iter().map(Found::read).collect();
     }
@@ -352,7 +361,9 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     /// § Durable on return, in every fsync mode: a replica that forgets its vote may vote twice in a term.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.lease.end_of_others(vote.leader_id);
-        self.tail.lock().vote = Some(*vote);
+        let before = self.tail.lock().vote.replace(*vote);
+        // § A replica that went back to an earlier term could vote twice in a later one.
+        assert!(before.is_none_or(|before| before.leader_id.term <= vote.leader_id.term), "{vote} follows {before:?}");
         // An in-memory replica does not outlive its process, so its vote is not stored. See
         // `replication/members/recovery.rs`.
         let Backing::Disk(queue) = &self.backing else { return Ok(()) };

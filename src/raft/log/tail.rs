@@ -17,7 +17,7 @@ const _: () = assert!(size_of::<Kept>() == 32);
 /// in flight.
 pub const LARGE_KEPT: usize = 8;
 /// Bytes of payloads in memory above which only the newest large entry stays: a value may have 512 MB.
-const LARGE_KEPT_BYTES: u64 = 64 << 20;
+pub const LARGE_KEPT_BYTES: u64 = 64 << 20;
 
 /// Bytes of payloads that a tail may keep in memory.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +26,8 @@ pub struct Allowance {
     pub applied_bytes: u64,
     /// Above this, all written entries leave memory, and apply reads them back.
     pub bytes: u64,
+    /// Up to this, the newest large entries stay all the same. With 0, not even the last one does.
+    pub large_bytes: u64,
 }
 
 #[derive(Clone, Default)]
@@ -78,7 +80,7 @@ pub fn found_bytes(found: &Found) -> u64 {
 
 impl Allowance {
     pub fn of(bytes: u64) -> Self {
-        Self { applied_bytes: bytes, bytes }
+        Self { applied_bytes: bytes, bytes, large_bytes: LARGE_KEPT_BYTES }
     }
 }
 
@@ -187,7 +189,11 @@ impl Tail {
         for _ in 0..entries {
             let Some(kept) = self.entries.get(self.moved) else { return };
             let is_applied = kept.log_id().index < self.applied_end;
-            let large_kept = if self.memory_bytes > LARGE_KEPT_BYTES { 1 } else { LARGE_KEPT };
+            let large_kept = if self.memory_bytes > allowance.large_bytes {
+                usize::from(allowance.large_bytes > 0)
+            } else {
+                LARGE_KEPT
+            };
             let stays = if is_applied {
                 self.memory_bytes <= allowance.applied_bytes
             } else {
@@ -211,7 +217,7 @@ impl Tail {
         if std::mem::take(&mut self.is_active) {
             return;
         }
-        self.move_to_disk(Allowance { applied_bytes: 0, bytes: u64::MAX }, entries);
+        self.move_to_disk(Allowance { applied_bytes: 0, ..Allowance::of(u64::MAX) }, entries);
         if self.entries.len() < self.entries.capacity() / 4 {
             self.entries.shrink_to(self.entries.len() * 2);
         }
@@ -224,6 +230,15 @@ impl Tail {
         }
         self.truncate_from(entry.log_id.index);
         self.push(entry)
+    }
+
+    /// Like [`Self::replay`], for a large entry whose `length` bytes are only on disk.
+    pub fn replay_parts(&mut self, log_id: LogId, length: usize, place: Place) -> Result<(), Gap> {
+        self.replay(Entry { log_id, payload: openraft::EntryPayload::Normal(Default::default()) })?;
+        if let Some(kept) = self.entries.back_mut().filter(|kept| kept.log_id() == log_id) {
+            *kept = Kept { held: Held::Far(Box::new((log_id, length, place))), end: kept.end + length as u64 };
+        }
+        Ok(())
     }
 
     /// Drops entries from `index` on.

@@ -1,4 +1,4 @@
-//! Tests of the log on real files: openraft's conformance suite, restarts, torn tails, corruption, power loss.
+//! Tests of the log on real files: restarts, torn tails, corruption, power loss.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,19 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
-use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, RaftStateMachine};
-use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{EntryPayload, StorageError};
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::writer::BATCH_BYTES;
 use super::*;
 use crate::cluster::{GroupId, ReplicaId};
-use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::group::{MetaMachine, MetaState};
-use crate::raft::snapshot::SnapshotTurns;
-use crate::raft::state_machine::{GroupMachine, GroupState, SnapshotStore};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, TypeConfig, Vote};
+use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
 
 const OPTIONS: LogOptions =
     LogOptions { fsync: Fsync::Always, segment_bytes: 64 << 20, accept_loss: false, memory_bytes: 3000 };
@@ -55,33 +50,6 @@ fn segments(directory: &Path) -> Vec<PathBuf> {
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     paths.sort();
     paths
-}
-
-struct Builder;
-
-impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (tempfile::TempDir, NodeLog)> for Builder {
-    async fn build(&self) -> Result<((tempfile::TempDir, NodeLog), GroupLog, GroupMachine), StorageError<TypeConfig>> {
-        let directory = tempfile::tempdir().expect("a directory");
-        let node_log = open(&directory.path().join("log"));
-        let log = node_log.group(KEY.0, KEY.1);
-        let state = Arc::new(GroupState::new(KEY.0, KEY.1, 7, Keyspace::new(HashSecret([1; 4])), None));
-        let snapshots = SnapshotStore::open(
-            Arc::new(RealDisk),
-            directory.path().join("snapshots"),
-            SnapshotTurns::new(0),
-            &state,
-            &log,
-        )
-        .expect("opens");
-        let machine = GroupMachine { state, log: log.clone(), snapshots: Some(snapshots), gate: Default::default() };
-        Ok(((directory, node_log), log, machine))
-    }
-}
-
-#[test]
-fn the_log_passes_openrafts_conformance_suite() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(Suite::test_all(Builder)).expect("conforms");
 }
 
 #[tokio::test]
@@ -136,46 +104,6 @@ async fn a_purged_entry_is_an_error_to_apply_and_nothing_to_replicate() {
         let rest: Vec<_> = log.entries_stream(purged + 1..end).await.collect().await;
         assert_eq!(rest.into_iter().filter_map(Result::ok).count() as u64, end - purged - 1);
     }
-}
-
-#[tokio::test]
-async fn a_replica_that_lost_the_snapshot_its_log_continues_is_refused() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let place = directory.path().join("groups/1-1");
-    let node_log = open(&directory.path().join("log"));
-    let mut log = node_log.group(KEY.0, KEY.1);
-    append(&mut log, (0..10).map(|index| entry(index, b"v")).collect()).await;
-    let machine = |log: &GroupLog| {
-        let state = Arc::new(GroupState::new(KEY.0, KEY.1, 7, Keyspace::new(HashSecret([1; 4])), None));
-        let snapshots = SnapshotStore::open(Arc::new(RealDisk), place.clone(), SnapshotTurns::new(0), &state, log)?;
-        Ok::<_, std::io::Error>(GroupMachine {
-            state,
-            log: log.clone(),
-            snapshots: Some(snapshots),
-            gate: Default::default(),
-        })
-    };
-    let mut saved = machine(&log).expect("nothing is purged yet");
-    saved.state.update_applied(|applied| applied.log_id = Some(log_id(1, 6)));
-    saved.get_snapshot_builder().await.build_snapshot().await.expect("builds");
-    log.purge(log_id(1, 6)).await.expect("purges");
-    machine(&log).expect("the log continues the snapshot");
-    log.purge(log_id(1, 7)).await.expect("purges");
-    let refused = machine(&log).expect_err("entry 7 is nowhere").to_string();
-    assert!(
-        refused.contains("groups/1-1") && refused.contains("up to 7") && refused.contains("ends at 6"),
-        "{refused}"
-    );
-    fs::remove_dir_all(&place).expect("removes");
-    let refused = machine(&log).expect_err("entries up to 7 are nowhere").to_string();
-    assert!(refused.contains("there is none"), "{refused}");
-    let meta = MetaMachine::open(
-        Arc::new(RealDisk),
-        Arc::new(MetaState::new(KEY.1, 7, 0, Arc::default(), None)),
-        log.clone(),
-        place,
-    );
-    assert!(meta.expect_err("the same").to_string().contains("lacks the snapshot"));
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
+use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, Membership};
 
@@ -69,9 +69,8 @@ struct Holds {
 
 impl Holds {
     fn of(log: &mut GroupLog) -> Self {
-        let entries = log.try_get_log_entries(..).now_or_never().expect("reads do not wait").expect("reads");
         let tail = log.tail.lock();
-        let entries = entries.iter().map(summary).collect();
+        let entries = tail.range(0, u64::MAX).map(|found| summary(&found.read().expect("reads"))).collect();
         Self { vote: tail.vote, purged: tail.purged, snapshot: tail.snapshot, entries }
     }
 
@@ -189,7 +188,8 @@ impl Replica {
                 self.append(entries, fsync).await?;
             }
             9..12 => {
-                let vote = Vote::new(self.term + chance.below(3), 1);
+                let term = self.log.vote().map_or(0, |vote| vote.leader_id.term).max(self.term);
+                let vote = Vote::new(term + chance.below(3), 1);
                 self.passes(|holds| holds.vote = Some(vote));
                 self.log.save_vote(&vote).await?;
                 self.is_durable();

@@ -4,7 +4,7 @@
 //! that it could not write, and would then report success (as PostgreSQL found in 2018). Only a full disk is waited
 //! out: see `segments.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::collections::SortedMap;
 use crate::planted::{self, Bug};
 use crate::raft::batch;
 use crate::raft::blocking::rest;
@@ -26,7 +27,7 @@ use crate::raft::log::node_log::{Fsync, Tails};
 use crate::raft::log::place::{Piece, Place};
 use crate::raft::log::queue::{Item, Lanes, Next, Queue, Waiter};
 use crate::raft::log::segments::{ROOM_INTERVAL, Segments};
-use crate::raft::log::tail::{Allowance, entry_bytes};
+use crate::raft::log::tail::{Allowance, LARGE_KEPT_BYTES, entry_bytes};
 use crate::raft::types::{Entry, LogId};
 
 /// Bytes of one batch, divided equally between the replicas. A replica's last item may exceed its share by up to
@@ -82,7 +83,7 @@ pub struct Writer {
     /// The entries in the current batch, grouped by replica. Their tails learn the locations once it is written.
     placed: Vec<Placed>,
     /// For each replica, the parts already written of a large entry that is not yet complete.
-    parts: BTreeMap<LogKey, Vec<Piece>>,
+    parts: SortedMap<LogKey, Vec<Piece>>,
     batch: BytesMut,
     records: u64,
     entry_bytes: u64,
@@ -114,7 +115,7 @@ impl Writer {
             keys: Vec::new(),
             tails,
             placed: Vec::new(),
-            parts: BTreeMap::new(),
+            parts: SortedMap::new(),
             batch: BytesMut::new(),
             records: 0,
             entry_bytes: 0,
@@ -312,8 +313,9 @@ impl Writer {
             let bytes = node_bytes.saturating_sub(others_bytes).max(node_bytes / replicas);
             let leads = tail.vote.is_some_and(|vote| vote.leader_id.node_id == run[0].key.1.0);
             let applied_bytes = bytes / if leads { APPLIED_PART_LEADER } else { APPLIED_PART_FOLLOWER };
+            let large_bytes = LARGE_KEPT_BYTES.min(self.queue.bytes_max() / replicas);
             // § No limit on the count, because one large entry may have to displace thousands of small ones.
-            tail.move_to_disk(Allowance { applied_bytes, bytes }, usize::MAX);
+            tail.move_to_disk(Allowance { applied_bytes, bytes, large_bytes }, usize::MAX);
             used_bytes = others_bytes + tail.memory_bytes();
         }
         self.placed.clear();

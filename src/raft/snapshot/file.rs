@@ -37,7 +37,7 @@ impl SnapshotFile {
         Self { path, len, behind: None, in_memory: None }
     }
 
-    pub(in crate::raft) fn of_memory(content: InMemory) -> Self {
+    pub(crate) fn of_memory(content: InMemory) -> Self {
         Self { in_memory: Some(content), ..Self::new(PathBuf::new(), 0) }
     }
 }

@@ -6,8 +6,8 @@
 //! block: length u32 (not 0) | crc32 of the bytes u32 | bytes
 //! end:   0 u32 | number of blocks u32
 //! ```
-//! Integers are little-endian. The first block is the postcard header of `raft/state_machine/snapshot.rs` or
-//! `raft/group/meta.rs`, and those files define the other blocks too. A file received from another node may have
+//! Integers are little-endian. The first block is the postcard header of `group/state_machine/snapshot.rs` or
+//! `group/replica/meta.rs`, and those files define the other blocks too. A file received from another node may have
 //! further parts, which hold log entries. A damaged or truncated file never causes a panic. It gives an error with the
 //! path, the offset and advice.
 //!
@@ -21,7 +21,6 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::cluster::FIRST_LEVEL;
-use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::raft::disk::JOIN_OR_SALVAGE;
 use crate::raft::level::{known_level, newer_format, version_in_magic};
 use crate::raft::log::{Disk, DiskFile};
@@ -30,9 +29,7 @@ const NAME: &[u8; 6] = b"KVSNAP";
 /// The magic that a file starts with until `SnapshotWriter::finish` sets the version.
 const MAGIC: &[u8; 8] = b"KVSNAP01";
 /// A block holds at most one large value and its key: 512 MB plus slack.
-const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
-/// § Every record must fit in a block. Otherwise every replica would stop when it took a snapshot.
-const _: () = assert!(ARGUMENT_BYTES_MAX + KEY_BYTES_MAX + 1024 * 1024 < BLOCK_BYTES_MAX as usize);
+pub(crate) const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Limit on a snapshot's unsynced bytes in the page cache. The log's next sync, and so every client, waits for whatever
@@ -142,6 +139,8 @@ pub fn put_end(out: &mut BytesMut, blocks: u32) {
 pub struct SnapshotReader {
     file: BufReader<Box<dyn Read + Send>>,
     path: PathBuf,
+    /// 0 if the source is no file.
+    file_bytes: u64,
     offset: u64,
     blocks: u32,
     level: u16,
@@ -152,7 +151,8 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path).map_err(|error| unreadable(path, &error))?;
-        Self::new(Box::new(Stream { file, offset: 0 }), path)
+        let file_bytes = file.length().map_err(|error| unreadable(path, &error))?;
+        Ok(Self { file_bytes, ..Self::new(Box::new(Stream { file, offset: 0 }), path)? })
     }
 
     /// `path` names the source in errors.
@@ -167,7 +167,7 @@ impl SnapshotReader {
 
     fn begin(source: Box<dyn Read + Send>, path: &Path, advice: Option<&'static str>) -> io::Result<Self> {
         let file = BufReader::with_capacity(BUFFER_BYTES, source);
-        let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0, level: 0, advice };
+        let mut reader = Self { file, path: path.to_owned(), file_bytes: 0, offset: 0, blocks: 0, level: 0, advice };
         let version = version_in_magic(&reader.read_array::<8>()?, NAME).filter(|version| *version >= FIRST_LEVEL);
         reader.level = version.ok_or_else(|| reader.damaged("it does not start as a snapshot does"))?;
         if reader.level > known_level() {
@@ -209,6 +209,16 @@ impl SnapshotReader {
         self.blocks = 0;
         let rest = self.file.fill_buf().map_err(|error| unreadable(&self.path, &error))?;
         Ok(!rest.is_empty())
+    }
+
+    /// 0 if that is unknown.
+    pub fn unread_bytes(&self) -> u64 {
+        self.file_bytes.saturating_sub(self.offset)
+    }
+
+    /// The bytes that are left for each byte that has been read; 0 if that is unknown.
+    pub fn unread_ratio(&self) -> f64 {
+        self.unread_bytes() as f64 / self.offset as f64
     }
 
     pub fn damaged(&self, what: &str) -> io::Error {

@@ -1,9 +1,10 @@
-//! Snapshot files, whatever they contain. A data group's contents are written by `raft/state_machine/snapshot.rs`.
+//! Snapshot files, whatever they contain. A data group's contents are written by `group/state_machine/snapshot.rs`.
 //!
 //! `io` is the file format, `file` is the handle that openraft passes around, `files` publishes and removes one
 //! replica's snapshots, and `permits` lets one replica of a node write a snapshot at a time. `threshold` says how much
-//! is logged between two snapshots, and `in_memory` holds snapshots that have no file.
+//! is logged between two snapshots. `in_memory` and `arriving` are for snapshots that have no file.
 
+mod arriving;
 mod file;
 mod files;
 mod in_memory;
@@ -11,9 +12,11 @@ mod io;
 mod permits;
 mod threshold;
 
+pub(crate) use arriving::Arriving;
 pub use file::{EntriesBehind, SnapshotFile};
 pub use files::{GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
-pub use in_memory::{InMemory, LiveOutput, Received};
+pub use in_memory::{InMemory, LiveOutput, LiveReplica};
+pub(crate) use io::BLOCK_BYTES_MAX;
 pub use io::{SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify, write_in_steps};
 pub use permits::SnapshotTurns;
 pub(crate) use threshold::{DiskPlan, LogSize, SnapshotThreshold};

@@ -3,7 +3,7 @@
 //! A snapshot rewrites all of a group's data, so a fixed threshold would make a write's cost grow with the data. The
 //! threshold is therefore the larger of `--log-bytes-max` and the size of a snapshot, and snapshots then write at most
 //! as many bytes as the log. The price is disk space and a longer replay. A replica's log stays within twice its
-//! threshold (`raft/group/maintenance.rs`).
+//! threshold (`group/replica/maintenance.rs`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -64,7 +64,7 @@ ask_kinds! {
     /// The body is a report of memory use with access hints; see `memory_reports.rs`.
     MemoryReport = 30, level 2;
     /// A follower asks its leader for a read index. The body is postcard of (group, asking replica), and the answer is
-    /// an optional `ReadIndex`; see `group/replica_reads.rs`.
+    /// an optional `ReadIndex`; see `group/replica/replica_reads.rs`.
     ReadIndex = 43, level 2;
     /// The body is for the server layer; see `server_questions.rs`.
     Server = 51, level 2;
@@ -80,6 +80,10 @@ ask_kinds! {
     ChangeFollowing = 70, level 3;
     /// Report the state of the link to the followed Redis. The body is empty.
     FollowStatus = 71, level 3;
-    /// Note the sender's claims, and report how much memory the receiver has left; see `headroom_polls.rs`.
+    /// Release 0.4 polls for free memory with this. The answer is `None`, which refuses none of its writes.
     Headroom = 90, level 4;
+    /// Name the compaction rules that need a single group. The body is empty; see `members/group_count.rs`.
+    RulesAcrossSlots = 95, level 5;
+    /// Report the receiver's `NodeCondition`. The body is empty.
+    Condition = 110, level 5;
 }

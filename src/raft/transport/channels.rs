@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::channel_frames::{ChannelFrame, ChannelId, Piece};
 use super::errors::LinkError;
@@ -56,6 +56,18 @@ pub struct Channels {
     state: Mutex<State>,
     /// Shared by a main link and its side links.
     opened_count: Arc<AtomicU64>,
+    load: Arc<ChannelLoad>,
+}
+
+/// What is under way on all channels with one peer. The server layer counts and bounds it.
+#[derive(Debug, Default)]
+pub(crate) struct ChannelLoad {
+    /// This node's unannounced calls, and how much of them the peer has allowed.
+    pub call_bytes: AtomicUsize,
+    pub call_bytes_max: AtomicUsize,
+    /// This node's unwritten responses. `drained` is notified when they fall.
+    pub response_bytes: AtomicUsize,
+    pub drained: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +88,11 @@ struct Inbox {
     partial_bytes: usize,
 }
 
+impl ChannelLoad {
+    /// A shorter message is small beside its session, and touches no shared counter.
+    pub const COUNTED_BYTES_MIN: usize = 2 << 10;
+}
+
 impl Channel {
     /// Opens a channel. `None` if the peer is stopping or the link has ended.
     pub(super) fn open(link: Arc<Link>) -> Option<Self> {
@@ -93,6 +110,10 @@ impl Channel {
 
     pub fn sender(&self) -> &ChannelSender {
         &self.sender
+    }
+
+    pub(crate) fn load(&self) -> &Arc<ChannelLoad> {
+        &self.sender.link.channels.load
     }
 
     /// The channel's number. Numbers ascend in the order in which a node opens its channels to one peer.
@@ -180,7 +201,7 @@ impl std::fmt::Debug for ChannelSender {
 impl Channels {
     /// The channels of a side link.
     pub fn sibling(&self) -> Self {
-        Self { state: Mutex::default(), opened_count: Arc::clone(&self.opened_count) }
+        Self { state: Mutex::default(), opened_count: Arc::clone(&self.opened_count), load: Arc::clone(&self.load) }
     }
 
     /// Closes all channels. Called when the link has ended.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -33,11 +33,13 @@ use super::throttle::Throttle;
 use super::whereabouts::Source;
 use super::wire::Wire;
 use crate::cluster::{ClusterId, GroupId, KeyState, NodeId, ReplicaId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::config::ConfigTable;
-use crate::keyspace::HashSecret;
+use crate::hash_secret::HashSecret;
+use crate::ledger::Ledger;
 use crate::metrics::PubsubMetrics;
 use crate::raft::batch::level_of;
-use crate::raft::lease::Acks;
+use crate::raft::lease::{Acks, Progress};
 use crate::raft::level::known_level;
 use crate::raft::log::{Disk, Room};
 use crate::raft::snapshot::SnapshotFile;
@@ -118,6 +120,9 @@ pub struct Shared {
     pub(super) hello: Hello,
     pub(super) key: Mutex<KeyState>,
     level: Arc<AtomicU16>,
+    ledger: OnceLock<Arc<Ledger>>,
+    /// Stands in until `ledger` is set.
+    unlimited: Arc<Ledger>,
     hash_secret: HashSecret,
     parameters: Arc<ConfigTable>,
     pub(super) room: Arc<Room>,
@@ -137,7 +142,7 @@ pub struct Shared {
     pub(super) messages_dropped: metrics::Counter,
     pub(super) opened_channels: (mpsc::Sender<Channel>, tokio::sync::Mutex<mpsc::Receiver<Channel>>),
     stop: watch::Sender<bool>,
-    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    peers: RwLock<SortedMap<NodeId, Arc<Peer>>>,
 }
 
 impl Transport {
@@ -160,6 +165,8 @@ impl Transport {
             hello,
             key: Mutex::new(config.key),
             level: config.level,
+            ledger: OnceLock::new(),
+            unlimited: Arc::default(),
             hash_secret: config.hash_secret,
             parameters: config.parameters,
             room: config.room,
@@ -190,6 +197,11 @@ impl Transport {
     /// The addresses that the transport listens on, with any port 0 resolved to the real port.
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
+    }
+
+    /// Has queues and snapshots take their memory from the node's ledger.
+    pub(crate) fn use_ledger(&self, ledger: &Arc<Ledger>) {
+        self.shared.ledger.get_or_init(|| ledger.clone());
     }
 
     pub fn key_state(&self) -> KeyState {
@@ -247,7 +259,7 @@ impl Transport {
     /// For each peer that is registered by name, the address at which it last proved its identity to this node.
     pub(crate) fn proved_ips(&self) -> BTreeMap<NodeId, IpAddr> {
         let proved = |peer: &Arc<Peer>| Some((peer.node, peer.whereabouts.borrow().target(Source::Proved)?.ip?));
-        self.shared.peers.read().values().filter_map(proved).collect()
+        self.shared.peers.read().values().filter_map(proved).collect_tree()
     }
 
     /// Drops the peer and its connection.
@@ -278,7 +290,10 @@ impl Transport {
     pub fn election_timeouts(&self) -> BTreeSet<u32> {
         let peers = self.shared.peers.read();
         let connected = peers.values().filter(|peer| !peer.node.is_proxy() && peer.link.load().is_some());
-        connected.filter_map(|peer| *peer.election_timeout.lock()).chain([self.shared.hello.election_timeout]).collect()
+        connected
+            .filter_map(|peer| *peer.election_timeout.lock())
+            .chain([self.shared.hello.election_timeout])
+            .collect_tree()
     }
 
     fn state(&self, peer: &Peer) -> PeerState {
@@ -346,6 +361,13 @@ impl Transport {
         self.shared.registry.register(group, replica, port, snapshots);
     }
 
+    /// Lets a registered replica refuse entries while `progress` says that it cannot take them.
+    pub(crate) fn attach_progress(&self, group: GroupId, replica: ReplicaId, progress: Arc<Progress>) {
+        if let Some(registered) = self.shared.registry.find(group, replica) {
+            registered.progress.get_or_init(|| progress);
+        }
+    }
+
     pub fn deregister(&self, group: GroupId, replica: ReplicaId) {
         self.shared.registry.deregister(group, replica);
     }
@@ -372,7 +394,9 @@ impl Transport {
             let is_lost = match peer.link.load().as_ref() {
                 // § Release 0.1 would treat the frame as damage. It has no subscribers, so nothing is lost.
                 Some(link) if !link.carries(Kind::Messages.level()) => false,
-                Some(link) => !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone()),
+                Some(link) => {
+                    !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone(), self.shared.ledger())
+                }
                 // A proxy without a link has most likely ended, and its subscribers with it.
                 None => !peer.node.is_proxy(),
             };
@@ -384,7 +408,7 @@ impl Transport {
 
     /// Sends a record to one peer in the stream of published messages. False if it is dropped.
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
-        self.shared.link(node).is_some_and(|link| link.send_message(encode_record(parts)))
+        self.shared.link(node).is_some_and(|link| link.send_message(encode_record(parts), self.shared.ledger()))
     }
 
     /// Waits for the next messages that peers have published. Only one task may call this. Cancel-safe.
@@ -443,6 +467,14 @@ impl Transport {
 }
 
 impl Shared {
+    pub(super) fn ledger(&self) -> &Arc<Ledger> {
+        self.ledger.get().unwrap_or(&self.unlimited)
+    }
+
+    pub(super) fn level(&self) -> u16 {
+        self.level.load(Ordering::Relaxed)
+    }
+
     pub(super) async fn stopping(&self) {
         // The sender is in `self`, so waiting cannot fail.
         self.stop.subscribe().wait_for(|stop| *stop).await.ok();

@@ -14,17 +14,20 @@
 //!
 //! § An announced length alone causes no large allocation. A frame is at most 256 KiB, and a message's buffer starts at
 //! no more than 2 MiB and then grows with the bytes received.
+//!
+//! § A lagging follower has given no credit for the entries that it is sent. A large append that does not fit into the
+//! node's memory is read past, and refused. If it barely fits, its buffer is allocated once, because growing copies.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::errors::LinkError;
 use crate::cluster::{GroupId, ReplicaId};
-use crate::command::op::BODY_BYTES_MAX;
-use crate::raft::batch::{BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
+use crate::ledger::{Ledger, signed};
 
 /// The largest body of one frame. Larger messages are fragmented.
 pub const FRAGMENT_BYTES_MAX: usize = 256 * 1024;
@@ -47,9 +50,6 @@ const ASSEMBLY_BYTES_MIN: usize = 2 * 1024 * 1024;
 const ASSEMBLY_DOUBLING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(MESSAGE_BYTES_MAX <= u32::MAX as usize);
-/// § An entry that is too large for a follower must never be proposed, because the group could commit nothing after it.
-/// The largest entry holds a batch of small ops, a chunk that was not yet full, and the largest op.
-const _: () = assert!(BATCH_BYTES_MAX + CHUNK_BYTES_MAX + BODY_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX);
 
 /// The type of a frame. The numbers are part of the wire format: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -199,6 +199,8 @@ pub struct Frame {
 }
 
 struct Assembly {
+    /// The bytes that were dropped ahead of `bytes`; `None` if the message is kept.
+    skipped: Option<usize>,
     header: Header,
     total: usize,
     bytes: Vec<u8>,
@@ -233,6 +235,9 @@ pub struct FrameReader {
     assemblies: BTreeMap<GroupId, Assembly>,
     /// The sum of the announced lengths of the open assemblies.
     assemblies_total: usize,
+    pub ledger: Option<Arc<Ledger>>,
+    /// The header and length of each append that found no memory. The caller takes and refuses them.
+    pub skipped: Vec<(Header, usize)>,
 }
 
 impl FrameReader {
@@ -261,7 +266,11 @@ impl FrameReader {
                 match body {
                     OwnBody::Whole(bytes) => return Ok(Some(Frame { header, body: bytes.freeze() })),
                     OwnBody::Fragment => (),
-                    OwnBody::Last => return Ok(Some(self.close_assembly(header))),
+                    OwnBody::Last => {
+                        if let Some(frame) = self.close_assembly(header) {
+                            return Ok(Some(frame));
+                        }
+                    }
                 }
             }
             if self.own.is_some() {
@@ -302,7 +311,7 @@ impl FrameReader {
                     if self.assemblies_total > MESSAGE_BYTES_MAX {
                         return Err(LinkError::MessageLength(self.assemblies_total as u64));
                     }
-                    place.insert(Assembly { header, total, bytes: Vec::new() })
+                    place.insert(Assembly::open(header, total, self.ledger.as_deref()))
                 }
             };
             assembly.check(&header, total, frame.len() + missing)?;
@@ -323,17 +332,34 @@ impl FrameReader {
         Ok(Begun::Own(Own { header, body, missing }))
     }
 
-    fn close_assembly(&mut self, header: Header) -> Frame {
+    fn close_assembly(&mut self, header: Header) -> Option<Frame> {
         let assembly = self.assemblies.remove(&header.group).expect("its last fragment was appended");
         self.assemblies_total -= assembly.total;
-        Frame { header, body: Bytes::from(assembly.bytes) }
+        if assembly.skipped.is_some() {
+            self.skipped.push((header, assembly.total));
+            return None;
+        }
+        Some(Frame { header, body: Bytes::from(assembly.bytes) })
     }
 }
 
 impl Assembly {
+    fn open(header: Header, total: usize, ledger: Option<&Ledger>) -> Self {
+        let mut assembly = Self { header, total, bytes: Vec::new(), skipped: None };
+        if let Some(ledger) = ledger.filter(|_| header.kind == Kind::Append && total > ASSEMBLY_BYTES_MIN) {
+            let left_bytes = ledger.measure().last_room_bytes() - signed(total as u64);
+            let is_tight = left_bytes < signed(2 * total.min(ASSEMBLY_DOUBLING_BYTES_MAX) as u64);
+            if left_bytes < 0 || (is_tight && assembly.bytes.try_reserve_exact(total).is_err()) {
+                ledger.note_awaited();
+                assembly.skipped = Some(0);
+            }
+        }
+        assembly
+    }
+
     /// Checks that a fragment of `piece` bytes continues this message. `total` is `None` for the last fragment.
     fn check(&self, header: &Header, total: Option<usize>, piece: usize) -> Result<(), LinkError> {
-        let end = self.bytes.len() + piece;
+        let end = self.skipped.unwrap_or(0) + self.bytes.len() + piece;
         let fits = match total {
             Some(total) => total == self.total && piece > 0 && end < total,
             None => end == self.total,
@@ -347,7 +373,11 @@ impl Assembly {
     /// Doubles the buffer until the total is reached, and ends exactly there: a large value kept in the log must not
     /// pin twice its size.
     fn reserve(&mut self, piece: usize) {
-        if self.bytes.capacity() - self.bytes.len() < piece {
+        if let Some(skipped) = &mut self.skipped {
+            *skipped += self.bytes.len();
+            self.bytes.clear();
+            self.bytes.reserve(piece);
+        } else if self.bytes.capacity() - self.bytes.len() < piece {
             let rest = self.total - self.bytes.len();
             let step = self.bytes.len().max(ASSEMBLY_BYTES_MIN).max(piece);
             let doubling = self.bytes.len() < ASSEMBLY_DOUBLING_BYTES_MAX;

@@ -1,7 +1,6 @@
 //! Hot path. Dispatches the frames received on one link. Nothing here waits: work goes through bounded queues to tasks
 //! of the target replica, and a request that finds its queue full is refused.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,9 +21,12 @@ use super::lanes::Body;
 use super::link::Link;
 use super::messages::RecordReader;
 use super::peer::Peer;
+use super::receive_live::demand_snapshot;
 use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
+use crate::collections::SortedMap;
+use crate::planted::{self, Bug};
 use crate::raft::disk::JOIN_ANEW;
 use crate::raft::types::{Entry, LogId, Vote};
 
@@ -94,8 +96,8 @@ pub struct Inbound<'a> {
     shared: &'a Shared,
     peer: &'a Peer,
     link: &'a Arc<Link>,
-    appends: BTreeMap<(GroupId, ReplicaId, Kind), AppendStream>,
-    transfers: BTreeMap<(GroupId, ReplicaId), Transfer>,
+    appends: SortedMap<(GroupId, ReplicaId, Kind), AppendStream>,
+    transfers: SortedMap<(GroupId, ReplicaId), Transfer>,
     calls: Arc<AtomicUsize>,
     messages: RecordReader,
 }
@@ -106,8 +108,8 @@ impl<'a> Inbound<'a> {
             shared,
             peer,
             link,
-            appends: BTreeMap::new(),
-            transfers: BTreeMap::new(),
+            appends: SortedMap::new(),
+            transfers: SortedMap::new(),
             calls: Arc::default(),
             messages: RecordReader::default(),
         }
@@ -121,11 +123,25 @@ impl<'a> Inbound<'a> {
             if bytes == 0 {
                 return Err(LinkError::Closed);
             }
+            if reader.ledger.is_none() && self.shared.ledger().is_limited() {
+                reader.ledger = Some(Arc::clone(self.shared.ledger()));
+            }
             self.link.heard();
             self.peer.stats.received(bytes);
             while let Some(frame) = reader.next_message()? {
                 self.peer.stats.message_received();
                 self.dispatch(frame)?;
+            }
+            while let Some((Header { group, target, request, .. }, bytes)) = reader.skipped.pop() {
+                self.link.refuse(request, Refusal::Busy);
+                if let Some(to) = self.shared.registry.find(group, target)
+                    && to
+                        .progress
+                        .get()
+                        .is_none_or(|progress| progress.note_refused(bytes as u64, to.port.last_log_id()))
+                {
+                    tracing::warn!(%group, bytes, "the replica has no memory to receive an entry, and stays behind");
+                }
             }
         }
     }
@@ -145,7 +161,9 @@ impl<'a> Inbound<'a> {
             }
             Kind::Messages => {
                 if let Some(records) = self.messages.read(&body)? {
-                    self.shared.messages_dropped.increment(self.shared.messages.offer(records) as u64);
+                    self.shared
+                        .messages_dropped
+                        .increment(self.shared.messages.offer(records, self.shared.ledger()) as u64);
                 }
             }
             Kind::Append
@@ -177,12 +195,20 @@ impl<'a> Inbound<'a> {
                 let named = append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
                 if self.is_of_other_history(&registered, &append.vote, named) {
                     self.link.refuse(request, Refusal::Stopped);
+                } else if !append.entries.is_empty() && registered.lacks_keys() && !planted::is(Bug::ElectedWithoutKeys)
+                {
+                    demand_snapshot(self.link, request, &append);
                 } else if self.shared.room.is_spent() && brings_ops(&append.entries, registered.port.last_log_id()) {
                     // § On a full disk these entries would wait for space and block the replica's later records, above
                     // all its vote. So they are refused, and the leader retries. A new leader's blank entry is
                     // accepted. So are entries that the log already has, from which a new leader learns this replica's
                     // position.
                     self.link.refuse(request, Refusal::NoSpace);
+                } else if registered.progress.get().is_some_and(|progress| progress.is_short_of_memory())
+                    && brings_ops(&append.entries, registered.port.last_log_id())
+                {
+                    // § The log of a replica that waits for memory must not grow meanwhile.
+                    self.link.refuse(request, Refusal::Busy);
                 } else {
                     self.append(registered, header, append);
                 }
@@ -200,7 +226,7 @@ impl<'a> Inbound<'a> {
                     self.link.refuse(request, Refusal::Stopped);
                     return Ok(());
                 }
-                let transfer = Transfer::begin(registered, begin, request, Arc::clone(self.link), &self.shared.tasks);
+                let transfer = Transfer::begin(registered, begin, request, Arc::clone(self.link), self.shared);
                 // This ends any earlier transfer to the same replica, by dropping its sender.
                 self.transfers.insert((header.group, header.target), transfer);
             }

@@ -26,6 +26,7 @@ use super::handshake::protocol_of;
 use super::lanes::{Body, Lanes, Outgoing};
 use super::side_links::SideLinks;
 use super::stats::PeerStats;
+use crate::ledger::Ledger;
 
 /// Slices per vectored write; the kernel's limit is 1024.
 const WRITE_SLICES_MAX: usize = 64;
@@ -193,9 +194,10 @@ impl Link {
     }
 
     /// Queues the record of a published message. False if it is dropped.
-    pub fn send_message(&self, record: Bytes) -> bool {
+    pub(super) fn send_message(&self, record: Bytes, ledger: &Arc<Ledger>) -> bool {
         let mut state = self.state.lock();
-        let is_queued = !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(record);
+        let is_queued =
+            !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(record, ledger);
         drop(state);
         self.wake.notify_one();
         is_queued

@@ -10,18 +10,22 @@
 //! write to a peer includes at most one frame of them, after Raft's frames.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::errors::LinkError;
+use crate::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
 use crate::raft::failpoints;
 
 /// The largest body of a record.
 pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;
 /// Limit on the send queue for each peer, and on the receive queue that all peers share.
 const QUEUE_BYTES_MAX: usize = 128 << 20;
+/// While memory is low, a queue grows only up to this part of the working room.
+const LOW_QUEUE_PART: u64 = 8;
 /// Bytes charged per queue entry, in addition to its contents.
 const ENTRY_BYTES: usize = 64;
 const FRAME_BYTES_MAX: usize = 64 << 10;
@@ -38,6 +42,8 @@ pub struct Records(Bytes);
 pub struct MessageQueue {
     entries: VecDeque<Bytes>,
     bytes: usize,
+    /// `None` while the queue is short.
+    grant: Option<Grant>,
 }
 
 /// Finds the records in one link's frames.
@@ -79,13 +85,26 @@ impl Records {
 impl MessageQueue {
     /// False if the queue is full.
     #[must_use]
-    pub fn push(&mut self, records: Bytes) -> bool {
-        let fits = self.bytes + records.len() + ENTRY_BYTES * (self.entries.len() + 1) <= QUEUE_BYTES_MAX;
-        if fits {
-            self.bytes += records.len();
-            self.entries.push_back(records);
+    pub(super) fn push(&mut self, records: Bytes, ledger: &Arc<Ledger>) -> bool {
+        let (before, after) = (self.charged_bytes(), self.charged_bytes() + (records.len() + ENTRY_BYTES) as u64);
+        if after > QUEUE_BYTES_MAX as u64 {
+            return false;
         }
-        fits
+        if after > self.grant.as_ref().map_or(ASKED_BYTES_MIN, Grant::bytes) {
+            // § A peer that reads nothing must not take the room that writes wait for.
+            if before > ledger.working_bytes() / LOW_QUEUE_PART && ledger.balance().is_low() {
+                return false;
+            }
+            let grant = self.grant.get_or_insert_with(|| Grant::new(ledger, Part::Clients));
+            grant.record(after.next_multiple_of(ASKED_BYTES_MIN));
+        }
+        self.bytes += records.len();
+        self.entries.push_back(records);
+        true
+    }
+
+    fn charged_bytes(&self) -> u64 {
+        (self.bytes + ENTRY_BYTES * self.entries.len()) as u64
     }
 
     pub fn bytes(&self) -> usize {
@@ -112,8 +131,12 @@ impl MessageQueue {
         let first = self.entries.front_mut()?;
         let piece = if first.len() > bytes_max { first.split_to(bytes_max) } else { self.entries.pop_front()? };
         self.bytes -= piece.len();
+        let charged_bytes = self.charged_bytes();
         if self.entries.is_empty() {
             self.entries.shrink_to(1024);
+            self.grant = None;
+        } else if let Some(grant) = &mut self.grant {
+            grant.record(charged_bytes.next_multiple_of(ASKED_BYTES_MIN));
         }
         Some(piece)
     }
@@ -144,8 +167,8 @@ impl RecordReader {
 
 impl MessageInbox {
     /// Returns how many records were dropped for lack of room.
-    pub fn offer(&self, records: Records) -> usize {
-        if !self.queue.lock().push(records.0.clone()) {
+    pub(super) fn offer(&self, records: Records, ledger: &Arc<Ledger>) -> usize {
+        if !self.queue.lock().push(records.0.clone(), ledger) {
             return records.bodies().count();
         }
         self.arrived.notify_one();
@@ -174,7 +197,7 @@ mod tests {
         let sizes = [FRAME_BYTES_MAX - LEN_BYTES - 2, 0, 1, 3 * FRAME_BYTES_MAX, 7];
         let bodies: Vec<Vec<u8>> = sizes.iter().zip(1..).map(|(size, byte)| vec![byte; *size]).collect();
         let (mut queue, mut reader, mut arrived) = (MessageQueue::default(), RecordReader::default(), Vec::new());
-        bodies.iter().for_each(|body| assert!(queue.push(encode_record(&[body]))));
+        bodies.iter().for_each(|body| assert!(queue.push(encode_record(&[body]), &Arc::default())));
         while let len @ 1.. = queue.frame_bytes() {
             let mut frame = Vec::new();
             queue.take_frame(|piece| frame.extend_from_slice(&piece));
@@ -188,7 +211,18 @@ mod tests {
     #[test]
     fn a_full_inbox_drops_whole_records_and_counts_them() {
         let (inbox, record) = (MessageInbox::default(), encode_record(&[&vec![0; QUEUE_BYTES_MAX / 4]]));
-        assert_eq!([(); 5].map(|()| inbox.offer(Records(record.clone()))), [0, 0, 0, 1, 1]);
+        assert_eq!([(); 5].map(|()| inbox.offer(Records(record.clone()), &Arc::default())), [0, 0, 0, 1, 1]);
+    }
+
+    #[test]
+    fn a_queue_leaves_a_full_node_room_for_writes_and_returns_its_memory() {
+        let (ledger, mut queue) = (Arc::new(Ledger::new(256 << 20, None)), MessageQueue::default());
+        ledger.note_size(ledger.balance().capacity_bytes, 0);
+        let (before, record) = (ledger.balance().free_bytes, encode_record(&[&vec![0; 1 << 20]]));
+        while queue.push(record.clone(), &ledger) {}
+        assert!(ledger.balance().is_low() && ledger.balance().free_bytes > 16 << 20);
+        while queue.pop(usize::MAX).is_some() {}
+        assert_eq!(ledger.balance().free_bytes, before);
     }
 
     #[test]

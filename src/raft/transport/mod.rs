@@ -48,6 +48,7 @@ mod messages;
 mod network;
 mod pace;
 mod peer;
+mod receive_live;
 mod receive_snapshot;
 mod registry;
 mod send_snapshot;
@@ -60,6 +61,7 @@ mod whereabouts;
 mod wire;
 
 pub(crate) use ask_kinds::Ask;
+pub(crate) use channels::ChannelLoad;
 pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelSender};
 #[cfg(test)]
 pub use copies::{Copied, WrittenFrames};
@@ -76,3 +78,4 @@ pub use wire::{Tcp, Wire};
 
 #[cfg(test)]
 mod tests;
+pub(crate) use frame::MESSAGE_BYTES_MAX;

@@ -31,6 +31,7 @@ use super::source::Source;
 use super::{pace, send_snapshot, side_links};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
+use crate::ledger::Ledger;
 use crate::planted::{self, Bug};
 use crate::raft::lease::{Acks, Hold, Progress};
 use crate::raft::log::Disk;
@@ -116,6 +117,10 @@ impl PeerNetwork {
         &self.shared.disk
     }
 
+    pub(super) fn ledger(&self) -> &Arc<Ledger> {
+        self.shared.ledger()
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.shared.link(self.node).is_some()
     }
@@ -193,6 +198,9 @@ impl PeerNetwork {
                 // § This acknowledges no entry. openraft uses a heartbeat's answer only for its timing.
                 return Ok(Ok(None));
             }
+            if matches!(answer, Err(CallError::Refused(Refusal::NoTransfer))) {
+                self.meet_demand(Vote { leader_id: leader, committed: true }, sent);
+            }
             let result: AppendResult = answer.map_err(unreachable)?;
             if matches!(&result, Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= durable) {
                 return Err(self.refuse_rollback());
@@ -202,6 +210,24 @@ impl PeerNetwork {
             }
             Ok(result.map_err(Into::into))
         }
+    }
+
+    /// Sends a snapshot to a replica that has refused the append of time `sent` because it lacks its keys.
+    ///
+    /// § openraft sends a snapshot only in place of entries that are purged. A new leader may still have them, and may
+    /// be unable to commit, and so to purge, without this replica. If the transfer fails, the next append repeats it.
+    #[cold]
+    fn meet_demand(&self, vote: Vote, sent: Boottime) {
+        let Some(leader) = self.leader(&vote).filter(|_| !self.acks.has_sent_snapshot_since(self.target, sent)) else {
+            return;
+        };
+        let applied = self.progress.as_ref().and_then(|progress| progress.applied());
+        let (network, hold) = (self.clone(), self.hold_entries_behind(applied.map_or(0, |applied| applied.index)));
+        self.shared.tasks.spawn_on(&leader.runtime, async move {
+            if let Err(error) = send_snapshot::send_live(&network, vote, hold).await {
+                tracing::debug!(group = %network.group, %error, "a demanded snapshot was not sent");
+            }
+        });
     }
 
     /// The link for an append that has taken `size_kib` of the window.
@@ -231,6 +257,15 @@ impl PeerNetwork {
             );
         }
         Unreachable::new(&std::io::Error::other("the replica has lost acknowledged entries")).into()
+    }
+
+    /// § Every kind of election passes here: after a timeout, on a trigger, and in a leadership transfer. openraft's
+    /// own switch stops only the first kind.
+    fn check_may_stand(&self) -> Result<(), Unreachable<TypeConfig>> {
+        if self.progress.as_ref().is_none_or(|progress| progress.may_stand()) {
+            return Ok(());
+        }
+        Err(Unreachable::new(&std::io::Error::other("this replica asks for no votes while it cannot serve")))
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned>(
@@ -307,6 +342,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.check_may_stand()?;
         self.call(Kind::Vote, &VoteCall::from(request), option.soft_ttl()).await
     }
 
@@ -316,6 +352,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.check_may_stand()?;
         self.call(Kind::PreVote, &VoteCall::from(request), option.soft_ttl()).await
     }
 

@@ -9,7 +9,7 @@
 //! most `ENTRIES_HOLD_STEPS` steps, and the next by one step.
 //!
 //! Nothing is held back from a follower whose reads wait for it (`lease/progress.rs`), and no entry is held back while
-//! the leader has time to spare (`raft/proposal/cadence.rs`).
+//! the leader has time to spare (`group/proposal/cadence.rs`).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -253,7 +253,7 @@ mod tests {
             }
         });
         let mut requests = Box::pin(paced(Box::pin(input), acks, None, target));
-        let leading = tokio::spawn(async move {
+        let leading = crate::task::spawn(async move {
             for index in 1.. {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 appended.store(index + 1, Ordering::Relaxed);

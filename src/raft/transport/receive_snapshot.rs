@@ -1,4 +1,5 @@
-//! Receives a snapshot into a temporary file or into memory, compares its checksums, and installs it.
+//! Receives a snapshot into a temporary file, compares its checksums, and installs it. `receive_live.rs` takes over
+//! for a replica in memory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,15 +11,16 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd};
+use super::endpoint::Shared;
 use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
-use super::tasks::Tasks;
-use crate::config::Storage;
+use super::send_snapshot::window_grant;
+use crate::ledger::Ledger;
 use crate::raft::blocking::blocking;
 use crate::raft::disk::{is_crowded, is_full};
 use crate::raft::log::{Disk, DiskFile};
-use crate::raft::snapshot::{InMemory, Received, SnapshotFile, verify, write_in_steps};
+use crate::raft::snapshot::{SnapshotFile, verify, write_in_steps};
 
 /// Limit on the steps that wait for the disk: twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
@@ -42,7 +44,7 @@ impl Transfer {
         begin: SnapshotBegin,
         request: u64,
         link: Arc<Link>,
-        tasks: &Tasks,
+        shared: &Shared,
     ) -> Self {
         let (sender, steps) = mpsc::channel(STEPS_WAITING_MAX);
         let id = begin.transfer;
@@ -50,9 +52,27 @@ impl Transfer {
         let name = format!("incoming-{}-{}-{id:016x}.tmp", registered.group, registered.replica);
         let path = registered.place.directory.join(name);
         let path = RemoveOnDrop(registered.place.disk.clone(), path);
-        tasks.spawn_on(&runtime, async move {
-            let incoming = Incoming { registered, begin, steps, link, path, free: None };
-            incoming.run(request).await;
+        let (live, crc32) = (registered.place.live.clone(), crc32fast::Hasher::new());
+        let (ledger, level) = (shared.ledger().clone(), shared.level());
+        shared.tasks.spawn_on(&runtime, async move {
+            let _window = window_grant(&ledger);
+            let incoming = Incoming {
+                ledger,
+                level,
+                registered,
+                begin,
+                steps,
+                link,
+                path,
+                free: None,
+                crc32,
+                received: 0,
+                end_request: None,
+            };
+            match live {
+                Some(replica) => incoming.run_live(request, replica).await,
+                None => incoming.run(request).await,
+            }
         });
         Self { id, steps: sender }
     }
@@ -79,28 +99,70 @@ impl Drop for RemoveOnDrop {
     }
 }
 
-struct Incoming {
-    registered: Arc<Registered>,
-    begin: SnapshotBegin,
+pub(super) struct Incoming {
+    pub ledger: Arc<Ledger>,
+    /// The feature level when the transfer began.
+    pub level: u16,
+    pub registered: Arc<Registered>,
+    pub begin: SnapshotBegin,
     steps: mpsc::Receiver<Step>,
-    link: Arc<Link>,
+    pub link: Arc<Link>,
     path: RemoveOnDrop,
     /// The disk's free space when the transfer began, if known.
     free: Option<u64>,
+    crc32: crc32fast::Hasher,
+    received: u64,
+    /// Set once the transfer has ended with the right checksum.
+    pub end_request: Option<u64>,
 }
 
-/// Where the chunks go.
-enum Sink {
-    File(Arc<dyn DiskFile>),
-    Memory(Received),
+/// A step that has passed its checks, with the request that is yet to be answered.
+pub(super) enum Arrival {
+    Chunk(u64, Bytes),
+    End(u64),
 }
 
 impl Incoming {
-    /// `None` if the transfer was refused.
-    async fn open_sink(&mut self, request: u64) -> Option<Sink> {
-        if self.registered.place.storage == Storage::Memory {
-            return Some(Sink::Memory(Received::default()));
+    /// `None` if the transfer is broken off or damaged. Cancel-safe.
+    pub async fn next(&mut self) -> Option<Arrival> {
+        if let Some(request) = self.end_request {
+            return Some(Arrival::End(request));
         }
+        let step = tokio::select! {
+            biased;
+            step = tokio::time::timeout(STEP_WAIT_MAX, self.steps.recv()) => step.ok().flatten(),
+            () = self.registered.gone() => return None,
+        };
+        match step {
+            Some(Step::Chunk(request, chunk)) if chunk.offset == self.received => {
+                self.crc32.update(&chunk.bytes);
+                self.received += chunk.bytes.len() as u64;
+                return Some(Arrival::Chunk(request, chunk.bytes));
+            }
+            Some(Step::End(request, end)) if end.crc32 == self.crc32.clone().finalize() => {
+                self.end_request = Some(request);
+                return Some(Arrival::End(request));
+            }
+            Some(Step::Chunk(request, _) | Step::End(request, _)) => self.fail(request, None, Refusal::SnapshotDamaged),
+            None => {
+                let (group, received, len) = (self.registered.group, self.received, self.begin.len);
+                tracing::info!(%group, received, len, "a snapshot's transfer was broken off");
+            }
+        }
+        None
+    }
+
+    /// Refuses the unanswered steps, so that the sender need not wait for its timeout.
+    pub fn refuse_the_rest(mut self) {
+        self.steps.close();
+        while let Ok(Step::Chunk(request, _) | Step::End(request, _)) = self.steps.try_recv() {
+            self.link.refuse(request, Refusal::NoTransfer);
+        }
+        self.end_request.into_iter().for_each(|request| self.link.refuse(request, Refusal::NoTransfer));
+    }
+
+    /// `None` if the transfer was refused.
+    async fn create_file(&mut self, request: u64) -> Option<Arc<dyn DiskFile>> {
         // Refuse a snapshot that cannot fit. Otherwise every retry would fill the disk before it failed.
         let (disk, directory) = (self.path.0.clone(), self.registered.place.directory.clone());
         self.free = blocking(move || disk.free_bytes(&directory)).await.flatten().ok();
@@ -110,49 +172,22 @@ impl Incoming {
         }
         let (disk, path) = (self.path.0.clone(), self.path.1.clone());
         let created = blocking(move || disk.create(&path)).await.flatten();
-        created.inspect_err(|error| self.fail(request, Some(error), Refusal::Storage)).ok().map(Sink::File)
+        created.inspect_err(|error| self.fail(request, Some(error), Refusal::Storage)).ok()
     }
 
     async fn run(mut self, request: u64) {
-        let Some(sink) = self.open_sink(request).await else { return };
+        let Some(file) = self.create_file(request).await else { return };
         self.link.answer(request, codec::encode_answer(&[]));
-        let mut crc32 = crc32fast::Hasher::new();
-        let mut received = 0;
-        loop {
-            let step = tokio::select! {
-                biased;
-                step = tokio::time::timeout(STEP_WAIT_MAX, self.steps.recv()) => step,
-                () = self.registered.gone() => return,
+        while let Some(arrival) = self.next().await {
+            let (request, bytes) = match arrival {
+                Arrival::Chunk(request, bytes) => (request, bytes),
+                Arrival::End(request) => return self.finish(request, file).await,
             };
-            match step {
-                Ok(Some(Step::Chunk(request, chunk))) => {
-                    if chunk.offset != received {
-                        return self.fail(request, None, Refusal::SnapshotDamaged);
-                    }
-                    crc32.update(&chunk.bytes);
-                    let length = chunk.bytes.len() as u64;
-                    if let Err(error) = write(&sink, chunk.bytes, received).await {
-                        return self.fail(request, Some(&error), Refusal::Storage);
-                    }
-                    received += length;
-                    self.link.answer(request, codec::encode_answer(&[]));
-                }
-                Ok(Some(Step::End(request, end))) => {
-                    if crc32.finalize() != end.crc32 {
-                        return self.fail(request, None, Refusal::SnapshotDamaged);
-                    }
-                    return match sink {
-                        Sink::File(file) => self.finish(request, file, received).await,
-                        Sink::Memory(chunks) => {
-                            self.install(request, SnapshotFile::of_memory(InMemory::Received(chunks))).await;
-                        }
-                    };
-                }
-                Ok(None) | Err(_) => {
-                    tracing::info!(group = %self.registered.group, received, len = self.begin.len, "a snapshot's transfer was broken off");
-                    return;
-                }
+            let (file, offset) = (file.clone(), self.received - bytes.len() as u64);
+            if let Err(error) = blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten() {
+                return self.fail(request, Some(&error), Refusal::Storage);
             }
+            self.link.answer(request, codec::encode_answer(&[]));
         }
     }
 
@@ -160,12 +195,12 @@ impl Incoming {
     /// must be on disk first. The state machine also stops the node if it finds damage. The transfer's checksum does
     /// not detect damage on the sender's disk, so without verification such a file would stop every node that received
     /// it.
-    async fn finish(self, request: u64, file: Arc<dyn DiskFile>, len: u64) {
+    async fn finish(self, request: u64, file: Arc<dyn DiskFile>) {
         let (disk, path) = (self.path.0.clone(), self.path.1.clone());
         match blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten() {
             Ok(()) => {
                 self.registered.place.space.take_snapshot(self.registered.group);
-                let file = SnapshotFile::new(self.path.1.clone(), len);
+                let file = SnapshotFile::new(self.path.1.clone(), self.received);
                 self.install(request, file).await;
             }
             // Do not log the error: its advice is meant for damage to this node's own files.
@@ -214,19 +249,6 @@ fn advice(set_aside: &Path) -> String {
         "; {} may be deleted to make room: it is what this node had before it joined anew, and the other nodes have what was acknowledged of it",
         set_aside.display()
     )
-}
-
-async fn write(sink: &Sink, bytes: Bytes, offset: u64) -> io::Result<()> {
-    match sink {
-        Sink::File(file) => {
-            let file = file.clone();
-            blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten()
-        }
-        Sink::Memory(chunks) => {
-            chunks.push(bytes);
-            Ok(())
-        }
-    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,8 @@
 //! § Each frame names its target replica, and replica ids are never reused. A frame meant for an earlier replica of the
 //! same group on this node is therefore refused here, before it can reach a Raft core.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::StreamExt;
 use openraft::alias::InstantOf;
@@ -21,10 +20,13 @@ use tokio::sync::{mpsc, watch};
 
 use super::backlog::Backlog;
 use super::codec::{AppendRequest, AppendResult};
+use super::receive_live::LoadTurn;
 use crate::cluster::{GroupId, ReplicaId};
+use crate::collections::SortedMap;
 use crate::config::Storage;
+use crate::raft::lease::Progress;
 use crate::raft::log::{Disk, Space};
-use crate::raft::snapshot::SnapshotFile;
+use crate::raft::snapshot::{LiveReplica, SnapshotFile};
 use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The operations that the transport needs from a Raft instance, independent of its state machine's type.
@@ -133,8 +135,9 @@ where
 
 /// The node's resources that the transport needs in order to serve a replica.
 pub struct ReplicaPlace {
-    /// With `Storage::Memory`, received snapshots stay in memory.
     pub storage: Storage,
+    /// With `Storage::Memory`, snapshots are read from this replica and loaded into it.
+    pub live: Option<Arc<dyn LiveReplica>>,
     pub disk: Arc<dyn Disk>,
     /// Received snapshots are written here until they are installed.
     pub directory: PathBuf,
@@ -157,11 +160,18 @@ pub struct Registered {
     /// The runtime the replica lives on; its requests are served there.
     pub runtime: Handle,
     pub(super) backlog: Arc<Backlog>,
+    /// Set for a data group's replica.
+    pub(super) progress: OnceLock<Arc<Progress>>,
+    pub(super) load_turn: LoadTurn,
     /// Closed when the replica is deregistered.
     gone: watch::Sender<()>,
 }
 
 impl Registered {
+    pub(super) fn lacks_keys(&self) -> bool {
+        self.place.live.as_ref().is_some_and(|live| live.lacks_keys())
+    }
+
     /// Resolves when the replica is deregistered.
     pub async fn gone(&self) {
         self.gone.closed().await;
@@ -176,15 +186,16 @@ struct Place {
 
 #[derive(Default)]
 pub struct Registry {
-    replicas: RwLock<BTreeMap<(GroupId, ReplicaId), Place>>,
+    replicas: RwLock<SortedMap<(GroupId, ReplicaId), Place>>,
 }
 
 impl Registry {
     /// Must be called on the runtime the replica lives on. Replaces an earlier registration of the same id.
     pub fn register(&self, group: GroupId, replica: ReplicaId, port: Arc<dyn RaftPort>, place: ReplicaPlace) {
         let (gone, here) = watch::channel(());
+        let (backlog, progress, load_turn) = Default::default();
         let registered =
-            Registered { group, replica, port, place, runtime: Handle::current(), backlog: Arc::default(), gone };
+            Registered { group, replica, port, place, runtime: Handle::current(), backlog, progress, load_turn, gone };
         self.replicas.write().insert((group, replica), Place { registered: Arc::new(registered), _here: here });
     }
 

@@ -23,10 +23,12 @@ use super::errors::{CallError, Refusal};
 use super::frame::{FRAGMENT_BYTES_MAX, Kind};
 use super::lanes::Body;
 use super::network::PeerNetwork;
+use crate::ledger::{Grant, Ledger, Part, Patience};
 use crate::raft::blocking::blocking;
 use crate::raft::disk::is_crowded;
+use crate::raft::lease::Hold;
 use crate::raft::log::DiskFile;
-use crate::raft::snapshot::{EntriesBehind, InMemory, LiveOutput, SnapshotFile, verify};
+use crate::raft::snapshot::{EntriesBehind, LiveOutput, SnapshotFile, verify};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::random;
 
@@ -66,8 +68,12 @@ async fn send_all(
 ) -> Result<SnapshotResponse<TypeConfig>, SendError> {
     let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
     let SnapshotFile { path, len, behind, in_memory } = snapshot.snapshot;
-    if let Some(InMemory::Live(write)) = in_memory {
-        return send_live(network, vote, last, &*write).await;
+    if in_memory.is_some() {
+        // Check first, because starting a capture takes milliseconds and openraft retries for ever.
+        if !network.is_connected() {
+            return Err(unreachable(CallError::NotConnected));
+        }
+        return send_live(network, vote, network.hold_entries_behind(last)).await;
     }
     let behind_bytes = behind.as_ref().map_or(0, EntriesBehind::bytes);
     let covered = behind.as_ref().map_or(last, EntriesBehind::after);
@@ -75,7 +81,7 @@ async fn send_all(
     let (disk, opening) = (network.disk().clone(), path.clone());
     let opened = blocking(move || disk.open(&opening)).await.flatten();
     let file = opened.map_err(|error| NetworkError::new(&error))?;
-    let mut transfer = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
+    let (mut transfer, _) = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
     // Hold entries only once the transfer has begun: openraft retries for ever if the follower is down or has no room.
     let _hold = network.hold_entries_behind(covered);
     let mut source = Source { file, read: 0, len, behind };
@@ -104,32 +110,49 @@ async fn send_all(
 
 /// Sends a replica's state while it is encoded.
 ///
-/// The snapshot may extend past entry `asked_at`, which openraft believes to be its last. The follower then skips the
-/// entries in between when it receives them.
-async fn send_live(
+/// The snapshot may extend past the entry that openraft believes to be its last. The follower then skips the entries in
+/// between when it receives them.
+pub(super) async fn send_live(
     network: &PeerNetwork,
     vote: Vote,
-    asked_at: u64,
-    write: &(dyn Fn(LiveOutput) -> BoxFuture<'static, io::Result<()>> + Send + Sync),
+    hold: Hold,
 ) -> Result<SnapshotResponse<TypeConfig>, SendError> {
-    // Check first, because starting a capture takes milliseconds and openraft retries for ever.
-    if !network.is_connected() {
-        return Err(unreachable(CallError::NotConnected));
-    }
-    let ((meta, begun), (pieces, mut written)) = (oneshot::channel(), mpsc::channel(1));
-    let writing = write(LiveOutput { meta, pieces }).map_err(|error| SendError::from(Unreachable::new(&error)));
+    let mut hold = hold.only_if_delivered();
+    let leader = network.leader(&vote).and_then(|leader| Some((leader.group, leader.place.live.clone()?)));
+    let (group, replica) = leader.ok_or_else(|| unreachable(CallError::NotConnected))?;
+    let ledger = network.ledger();
+    let abandon = || {
+        tracing::warn!(%group, "a snapshot's transfer has stalled, and is abandoned because writes need its memory");
+        unreachable(CallError::TimedOut)
+    };
+    let ((meta, begun), (tell_needed, needed)) = (oneshot::channel(), oneshot::channel());
+    let (pieces, mut written) = mpsc::channel(1);
+    let writing =
+        replica.write(LiveOutput { meta, needed, pieces }).map_err(|error| SendError::from(Unreachable::new(&error)));
     let sending = async move {
         let meta = begun.await.map_err(|error| Unreachable::new(&error))?;
-        let mut transfer = Transfer::begin(network, 0, vote, meta).await?;
-        let hold = network.hold_entries_behind(asked_at);
+        let begin = ledger.unless_stalled(Patience::Step, Transfer::begin(network, 0, vote, meta));
+        let (mut transfer, answer) = begin.await.ok_or_else(abandon)??;
+        // The answer of release 0.4 is empty. A writer that has gone reports its own error.
+        let _ = tell_needed.send(codec::decode_rare(&answer).unwrap_or(None));
         while let Some(piece) = written.recv().await {
-            transfer.send(piece).await?;
+            ledger.unless_stalled(Patience::Step, transfer.send(piece)).await.ok_or_else(abandon)??;
         }
-        Ok((transfer, hold))
+        // Release 0.4 loads the whole snapshot before it answers the last step.
+        Ok((transfer, if answer.is_empty() { Patience::Phase } else { Patience::Step }))
     };
     // § End the transfer only after the writer has reported success.
-    let ((), (transfer, _hold)) = try_join(writing, sending).await?;
-    decode_answer(transfer.end().await)
+    let ((), (transfer, patience)) = try_join(writing, sending).await?;
+    let response = decode_answer(ledger.unless_stalled(patience, transfer.end()).await.ok_or_else(abandon)?)?;
+    hold.note_delivered();
+    Ok(response)
+}
+
+/// The memory of the chunks in flight, at either end. They count as log, like the entries that they stand for.
+pub(super) fn window_grant(ledger: &Arc<Ledger>) -> Grant {
+    let mut grant = Grant::new(ledger, Part::Log);
+    grant.record((CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES) as u64);
+    grant
 }
 
 /// The sender's end of one transfer.
@@ -139,15 +162,23 @@ struct Transfer<'a> {
     offset: u64,
     crc32: crc32fast::Hasher,
     unacknowledged: FuturesOrdered<BoxFuture<'static, Result<Bytes, CallError>>>,
+    _window: Grant,
 }
 
 impl<'a> Transfer<'a> {
-    /// `len` is the disk space that the receiver needs.
-    async fn begin(network: &'a PeerNetwork, len: u64, vote: Vote, meta: SnapshotMeta) -> Result<Self, SendError> {
+    /// `len` is the disk space that the receiver needs. Also returns the receiver's answer.
+    async fn begin(
+        network: &'a PeerNetwork,
+        len: u64,
+        vote: Vote,
+        meta: SnapshotMeta,
+    ) -> Result<(Self, Bytes), SendError> {
         let id = random::draw_u64();
         let begin = SnapshotBegin { transfer: id, len, vote, meta };
-        call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await.map_err(unreachable)?;
-        Ok(Self { network, id, offset: 0, crc32: crc32fast::Hasher::new(), unacknowledged: FuturesOrdered::new() })
+        let answer =
+            call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await.map_err(unreachable)?;
+        let (crc32, _window) = (crc32fast::Hasher::new(), window_grant(network.ledger()));
+        Ok((Self { network, id, offset: 0, crc32, unacknowledged: FuturesOrdered::new(), _window }, answer))
     }
 
     async fn send(&mut self, mut piece: BytesMut) -> Result<(), SendError> {

@@ -6,7 +6,6 @@
 //!
 //! A side link ends with its main link. It may also end alone, and its worker then uses the main link again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,6 +23,7 @@ use super::peer::{Peer, carry};
 use super::whereabouts::Source;
 use super::wire::{self, Stream};
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 use crate::workers;
 
 /// A worker is busy with a peer once it has used the main link this many times.
@@ -50,7 +50,7 @@ struct Slot {
 
 #[derive(Default)]
 struct Attached {
-    links: BTreeMap<(Origin, usize), Arc<Link>>,
+    links: SortedMap<(Origin, usize), Arc<Link>>,
     is_sealed: bool,
 }
 

@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::task::Spawn;
+
 #[derive(Default)]
 pub struct Tasks {
     set: Mutex<JoinSet<()>>,
@@ -18,7 +20,7 @@ impl Tasks {
         while let Some(ended) = set.try_join_next() {
             report(ended);
         }
-        set.spawn_on(task, runtime);
+        set.start_on(task, runtime);
     }
 
     /// Waits for all tasks, which the caller has told to end. Aborts those that are still running after `wait_max`.

@@ -67,7 +67,7 @@ pub fn series_head(payload: &[u8], expanded_bytes_max: u64, hasher: MemberHasher
     read_head(&mut input, version, hasher).ok()
 }
 
-/// Leaves out the samples that retention hides, and the links to other key slots, which have no effect.
+/// Leaves out the samples that retention hides, and the links that can have no effect.
 pub fn write_series(series: &TimeSeries, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
     let (settings, kept) = (series.settings(), series.retained_from_ms()..=TIME_MS_MAX);
     let (count, last) = (series.count(kept.clone()), series.last().unwrap_or(Sample { time_ms: 0, value: 0.0 }));

@@ -1,7 +1,7 @@
 //! The coordinator's view of the leaders. It combines sightings from local replicas, hints from peers and lost
 //! connections, and builds the route table from them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +9,12 @@ use tokio::time::Instant;
 
 use super::Coordinator;
 use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, Topology};
-use crate::raft::{LeaderSighting, Leaderships, Replica};
+use crate::collections::{CollectTree, SortedMap};
+use crate::group::{Leaderships, Replica};
+use crate::raft::LeaderSighting;
 use crate::replication::replicas::all_groups;
 use crate::replication::routes::Leaders;
+use crate::task::Spawn;
 
 /// How long requests are not routed to a leader whose connection was lost. Elections take less, even on a busy machine.
 const LOST_LEADER_DOUBT: Duration = Duration::from_secs(5);
@@ -84,7 +87,7 @@ impl Coordinator {
         if !self.start.connections.is_empty() {
             return;
         }
-        let heard = self.replication.peers.read_links(|reports| reports.keys().copied().collect());
+        let heard = self.replication.peers.read_links(|reports| reports.keys().copied().collect_tree());
         for (node, connected) in missed_connections(&heard, &self.lost, &self.replication.peers.reachable()) {
             self.learn_connection(node, connected);
         }
@@ -95,7 +98,7 @@ impl Coordinator {
         let known = (self.leaderships(), self.replication.routes.late());
         for (group, (_, replica)) in &self.replicas {
             if let Some(leader) = self.hints.leader(*group).filter(|leader| leader.node == lost) {
-                self.proposals.spawn(replica.group.succeed(leader.replica, known.clone(), self.start.seed.timers));
+                self.proposals.start(replica.group.succeed(leader.replica, known.clone(), self.start.seed.timers));
             }
         }
     }
@@ -105,7 +108,7 @@ impl Coordinator {
         let topology = self.replication.replicas.topology();
         let is_here = |node: &NodeId| !self.lost.contains_key(node) && !self.gone.contains(node);
         let mut leaderships: Leaderships =
-            topology.nodes().keys().filter(|node| is_here(node)).map(|node| (*node, 0)).collect();
+            topology.nodes().keys().filter(|node| is_here(node)).map(|node| (*node, 0)).collect_tree();
         for leader in topology.groups().keys().filter_map(|group| self.hints.leader(*group)) {
             if let Some(count) = leaderships.get_mut(&leader.node) {
                 *count += 1;
@@ -184,7 +187,7 @@ impl Coordinator {
                 elsewhere && hints.is_current(*group)
             }
         };
-        all_groups(topology).filter(|group| !is_led(group)).collect()
+        all_groups(topology).filter(|group| !is_led(group)).collect_tree()
     }
 
     fn hears_quorum(&self, group: GroupId) -> bool {
@@ -233,7 +236,7 @@ impl Coordinator {
             if can_lead_now && own.leads() && !own.refuses_writes() && is_member() {
                 let own = own.clone();
                 // If this stamp fails, `upkeep` logs the next one.
-                self.proposals.spawn(async move {
+                self.proposals.start(async move {
                     own.stamp().await;
                 });
             }
@@ -246,19 +249,22 @@ impl Coordinator {
     pub(super) fn look_for_late(&mut self) {
         let topology = self.replication.replicas.topology();
         let groups = topology.replicas_on(self.replication.replicas.node()).map(|(group, _)| group);
-        self.tell_late(groups.filter(|group| self.is_late(*group)).collect());
+        self.tell_late(groups.filter(|group| self.is_late(*group)).collect_tree());
         self.replicas.values_mut().for_each(|(_, replica)| replica.held = replica.group.log.last_log_id());
     }
 
     /// Rechecks only the late replicas, and announces those that have caught up.
     pub(super) fn look_again(&self) {
-        self.tell_late(self.replication.routes.late_here().into_iter().filter(|group| self.is_late(*group)).collect());
+        self.tell_late(
+            self.replication.routes.late_here().into_iter().filter(|group| self.is_late(*group)).collect_tree(),
+        );
     }
 
     fn is_late(&self, group: GroupId) -> bool {
         let has_applied = |(_, replica): &(ReplicaId, Replica)| {
             let state = replica.group.state();
-            state.has_replayed() && state.applied_id() >= replica.held && !replica.group.has_stale_index()
+            let is_current = state.has_replayed() && state.applied_id() >= replica.held;
+            is_current && state.progress.may_stand() && !replica.group.has_stale_index()
         };
         !self.replicas.get(&group).is_some_and(has_applied)
     }
@@ -287,7 +293,7 @@ impl Coordinator {
             usable: &usable,
             leads: &self.leads,
             leaderless: self.leaderless_now(&topology, &usable),
-            lost: self.lost.keys().copied().collect(),
+            lost: self.lost.keys().copied().collect_tree(),
             leaderships: self.leaderships(),
         };
         self.replication.routes.update(&topology, leaders);
@@ -297,7 +303,7 @@ impl Coordinator {
 /// The events that are missing if a peer whose news is `heard` is not `linked`, or a `lost` peer is.
 fn missed_connections(
     heard: &BTreeSet<NodeId>,
-    lost: &BTreeMap<NodeId, Instant>,
+    lost: &SortedMap<NodeId, Instant>,
     linked: &BTreeSet<NodeId>,
 ) -> Vec<(NodeId, bool)> {
     let back = lost.keys().filter(|node| linked.contains(node)).map(|node| (*node, true));
@@ -308,7 +314,7 @@ fn missed_connections(
 /// leader again. Updates `told`, the set of reported groups.
 fn leaderless_news(
     told: &mut BTreeSet<GroupId>,
-    leaderless: &BTreeMap<GroupId, Instant>,
+    leaderless: &SortedMap<GroupId, Instant>,
     now: Instant,
 ) -> (Vec<GroupId>, Vec<GroupId>) {
     let back: Vec<GroupId> = told.extract_if(.., |group| !leaderless.contains_key(group)).collect();
@@ -337,8 +343,8 @@ mod tests {
     #[test]
     fn a_group_without_a_leader_is_told_of_once_and_once_when_it_has_one_again() {
         let (mut told, start) = (BTreeSet::new(), Instant::now());
-        let mut leaderless = BTreeMap::from([(GroupId::META, start), (GroupId(2), start + LEADERLESS_TOLD_AFTER)]);
-        let mut news = |leaderless: &BTreeMap<GroupId, Instant>, after| {
+        let mut leaderless = SortedMap::from([(GroupId::META, start), (GroupId(2), start + LEADERLESS_TOLD_AFTER)]);
+        let mut news = |leaderless: &SortedMap<GroupId, Instant>, after| {
             let (lost, back) = leaderless_news(&mut told, leaderless, start + after);
             (named(&lost), named(&back))
         };

@@ -6,7 +6,9 @@ use tokio::time::Instant;
 
 use super::Coordinator;
 use crate::cluster::GroupId;
-use crate::raft::{Replica, WRITTEN_AGAIN_MAX, retention};
+use crate::group::{Replica, retention};
+use crate::raft::WRITTEN_AGAIN_MAX;
+use crate::task::Spawn;
 
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -40,7 +42,7 @@ impl Coordinator {
         for pin in seed.log.pins(bytes_max) {
             let log = seed.log.group(pin.group, pin.replica);
             if (pin.group, pin.replica) == (GroupId::META, self.meta.group.state.replica) {
-                self.proposals.spawn(self.meta.group.release_log(log, pin));
+                self.proposals.start(self.meta.group.release_log(log, pin));
                 continue;
             }
             let replica = self.replicas.get(&pin.group).filter(|(id, _)| *id == pin.replica);
@@ -58,7 +60,7 @@ impl Coordinator {
                 fits
             };
             if may_go {
-                self.proposals.spawn(replica.group.release_log(log, pin));
+                self.proposals.start(replica.group.release_log(log, pin));
             }
         }
     }
@@ -73,7 +75,7 @@ impl Coordinator {
                 group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
             if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {
                 // openraft ignores the request while it is building a snapshot, so it is repeated at the next check.
-                self.proposals.spawn(async move { group.trigger_snapshot().await });
+                self.proposals.start(async move { group.trigger_snapshot().await });
             }
         }
     }

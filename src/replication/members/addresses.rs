@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 
 use crate::bootstrap::Reporter;
 use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Topology};
+use crate::collections::CollectTree;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::peers::{call_with_presence, check_resolvable};
@@ -25,7 +26,6 @@ const MISSING_AFTER: Duration = Duration::from_millis(500);
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The pause grows to this while the same peers stay missing. A peer that starts announces itself at once.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
-const LISTED_WAIT_MAX: Duration = Duration::from_secs(600);
 const CALLS_AT_ONCE: usize = 64;
 
 impl Members {
@@ -43,7 +43,7 @@ impl Members {
                 return;
             }
             let registered = async {
-                check_resolvable(&info).await.map_err(|error| Failure::Later(error.to_string()))?;
+                check_resolvable(&info).await.map_err(|error| Failure(error.to_string()))?;
                 self.meta.propose_anywhere(&op).await
             };
             if let Err(error) = registered.await {
@@ -56,71 +56,43 @@ impl Members {
     /// Exchanges addresses with other nodes while some peers have no connection. `listed` holds the client addresses
     /// that the operator has configured. Runs until aborted.
     pub async fn find_peers(self: Arc<Self>, listed: BTreeSet<Address>) {
-        tokio::join!(warn_of_other_clusters(&self, &listed), search(&self, &listed));
+        let (mut missing, mut pause) = (BTreeSet::new(), SEARCH_PAUSE_MIN);
+        loop {
+            tokio::time::sleep(pause).await;
+            let now = self.missing_peers();
+            pause = if now == missing { (pause * 2).min(SEARCH_PAUSE_MAX) } else { SEARCH_PAUSE_MIN };
+            missing = now;
+            if missing.is_empty() {
+                pause = SEARCH_PAUSE_MIN;
+                continue;
+            }
+            let (own, caller) = (self.peers.presence(), self.peers.caller());
+            let places: Vec<Address> = self.places_to_ask(&missing, &listed).into_iter().collect();
+            for some in places.chunks(CALLS_AT_ONCE) {
+                let found = join_all(some.iter().map(|address| call_with_presence(&own, &caller, address))).await;
+                for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?)))
+                {
+                    let is_named =
+                        listed.contains(address) || self.replicas.newest_topology().node_at(address).is_some();
+                    let is_trusted = is_named || self.peers.trusts_hearsay();
+                    self.peers.hear_presence(&presence, is_trusted);
+                }
+            }
+        }
     }
 
     fn missing_peers(&self) -> BTreeSet<NodeId> {
         let peers = self.peers.states().into_iter();
-        peers.filter(|peer| peer.lost_for.is_some_and(|lost| lost > MISSING_AFTER)).map(|peer| peer.node).collect()
+        peers.filter(|peer| peer.lost_for.is_some_and(|lost| lost > MISSING_AFTER)).map(|peer| peer.node).collect_tree()
     }
 
     fn places_to_ask(&self, missing: &BTreeSet<NodeId>, listed: &BTreeSet<Address>) -> BTreeSet<Address> {
         let (topology, own) = (self.replicas.newest_topology(), self.replicas.node());
         let registered = missing.iter().chain([&own]).filter_map(|node| topology.node(*node));
         let known = registered.filter(|info| info.is_known()).map(NodeInfo::address);
-        let mut places: BTreeSet<Address> = known.chain(listed.iter().cloned()).collect();
+        let mut places: BTreeSet<Address> = known.chain(listed.iter().cloned()).collect_tree();
         places.extend(self.peers.heard_addresses());
         places.remove(&self.peers.announced().address());
         places
-    }
-}
-
-async fn search(members: &Members, listed: &BTreeSet<Address>) {
-    let (mut missing, mut pause) = (BTreeSet::new(), SEARCH_PAUSE_MIN);
-    loop {
-        tokio::time::sleep(pause).await;
-        let now = members.missing_peers();
-        pause = if now == missing { (pause * 2).min(SEARCH_PAUSE_MAX) } else { SEARCH_PAUSE_MIN };
-        missing = now;
-        if missing.is_empty() {
-            pause = SEARCH_PAUSE_MIN;
-            continue;
-        }
-        let (own, caller) = (members.peers.presence(), members.peers.caller());
-        let places: Vec<Address> = members.places_to_ask(&missing, listed).into_iter().collect();
-        for some in places.chunks(CALLS_AT_ONCE) {
-            let found = join_all(some.iter().map(|address| call_with_presence(&own, &caller, address))).await;
-            for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?))) {
-                let is_named =
-                    listed.contains(address) || members.replicas.newest_topology().node_at(address).is_some();
-                let is_trusted = is_named || members.peers.trusts_hearsay();
-                members.peers.hear_presence(&presence, is_trusted);
-            }
-        }
-    }
-}
-
-/// Logs an error if a listed address belongs to another cluster. A node that was once started with no directory and no
-/// list has founded its own cluster, and giving it the list later does not bring it back. Each listed non-member is
-/// asked until it answers, since it may start late, but only for `LISTED_WAIT_MAX`, since it may have been removed.
-async fn warn_of_other_clusters(members: &Members, listed: &BTreeSet<Address>) {
-    let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
-    let began = tokio::time::Instant::now();
-    while !unheard.is_empty() && began.elapsed() < LISTED_WAIT_MAX {
-        let own = members.peers.presence();
-        let caller = members.peers.outside_caller();
-        let topology = members.replicas.newest_topology();
-        for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {
-            match call_with_presence(&own, &caller, address).await {
-                Some(found) if found.cluster != own.cluster => tracing::error!(
-                    "{address}, which this node was started with, is in another cluster than this node. What clients write here does not \
-                     reach it. If this node belongs there, stop it, move its data directory away and start it with the same flags"
-                ),
-                Some(_) => (),
-                None => unheard.push(address),
-            }
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(SEARCH_PAUSE_MAX);
     }
 }

@@ -6,6 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::{Address, NodeId, NodeInfo};
+use crate::collections::CollectTree;
 use crate::raft::{Membership, NodeRecord, inquire};
 
 use crate::replication::peers::CALL_WAIT_MAX;
@@ -40,7 +41,7 @@ pub async fn check_no_copy_over(tls: &Tls, record: &NodeRecord) -> Result<(), St
         peers.take(INQUIRIES_MAX).map(|(node, peer)| ask(*node, peer_address(peer))).collect();
     // Take the first answer, so that a hung peer does not delay the start.
     let told = asked.filter_map(|answer| std::future::ready(answer.and_then(|(_, told)| told))).next().await;
-    for address in told.into_iter().chain([peer_address(info)]).collect::<BTreeSet<_>>() {
+    for address in told.into_iter().chain([peer_address(info)]).collect_tree::<BTreeSet<_>>() {
         if ask(own, address.clone()).await.is_some_and(|(found, _)| found == own) {
             return Err(format!(
                 "node {own} runs already, at peer address {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join"

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::until_tick;
 use crate::cluster::{Address, ClusterId, DISK_RESET_LEVEL, GroupId, MetaRole};
+use crate::collections::CollectTree;
 use crate::config::Storage;
 use crate::replication::members::handle::Members;
 
@@ -45,7 +46,7 @@ impl Members {
         let topology = self.replicas.newest_topology();
         let live = LiveGroups {
             cluster: topology.cluster_id(),
-            groups: topology.groups().keys().copied().filter(|group| !topology.is_fenced(*group)).collect(),
+            groups: topology.groups().keys().copied().filter(|group| !topology.is_fenced(*group)).collect_tree(),
             next: topology.next_group(),
             is_from_meta_leader: self.leads_meta_quorum(),
         };

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, Topology};
+use crate::cluster::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, RULES_ACROSS_SLOTS_LEVEL, Topology};
+use crate::raft::Ask;
 use crate::random;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 
+/// The leader may have to look through millions of series.
+const RULES_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Members {
@@ -19,35 +22,61 @@ impl Members {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let topology = self.replicas.newest_topology();
         if topology.level() < CONFIG_LEVEL {
-            return Err(Failure::Refused(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
+            return Err(Failure(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
         }
         if self.settings.follow_status().await.is_some() {
-            return Err(Failure::Refused(
+            return Err(Failure(
                 "the cluster follows a Redis, which needs one group: finish the migration first".to_owned(),
             ));
         }
         if topology.is_paused() {
-            return Err(Failure::Refused(
-                "rebalancing is paused: run `kvorum cluster resume-rebalance` first".to_owned(),
-            ));
+            return Err(Failure("rebalancing is paused: run `kvorum cluster resume-rebalance` first".to_owned()));
         }
         let request = random::draw_u64();
         let op = MetaOp::SetGroups { request, count };
         let mut planned = Topology::clone(&topology);
-        planned.apply(&op).map_err(|error| Failure::Refused(error.to_string()))?;
+        planned.apply(&op).map_err(|error| Failure(error.to_string()))?;
         check_memory(&planned, &self.reports.memory_everywhere().await.into_values().collect::<Vec<_>>())?;
         let no_quorum =
-            |reason| Failure::Later(format!("this needs a quorum of the meta group; nothing was changed ({reason})"));
+            |reason| Failure(format!("this needs a quorum of the meta group; nothing was changed ({reason})"));
         self.settings.check_meta_quorum().await.map_err(no_quorum)?;
+        // If the leader does not answer now, the scheduler asks it later.
+        if planned.target_group_count() > 1
+            && let Ok(Some(rules)) = self.rules_across_slots().await
+        {
+            return Err(Failure(format!("{rules}; delete them, or rename each rule's keys to share a hash tag")));
+        }
         let unknown = |reason| {
-            Failure::Unknown(format!(
-                "the meta group did not confirm the change, so it may or may not happen ({reason})"
-            ))
+            Failure(format!("the meta group did not confirm the change, so it may or may not happen ({reason})"))
         };
         self.meta.propose_anywhere(&op).await.map_err(unknown)?;
         // A timeout is ignored: the change is committed even if this node's replica of the meta group is slow.
         wait_until(CHANGE_WAIT_MAX, || self.replicas.topology().has_set_groups(request)).await;
         Ok(())
+    }
+
+    /// Names the compaction rules that a second group would break, if there are any. § No group is added unless the
+    /// leader of the only group has found none.
+    pub(crate) async fn rules_across_slots(&self) -> Result<Option<String>, Failure> {
+        let topology = self.replicas.newest_topology();
+        let may_have_rules = topology.groups().len() == 1 && topology.level() >= RULES_ACROSS_SLOTS_LEVEL;
+        let Some(group) = topology.groups().keys().next().filter(|_| may_have_rules) else { return Ok(None) };
+        let leader = self.routes.hints().leader(*group).map(|leader| leader.node);
+        let answer = match leader.filter(|node| *node != self.replicas.node()) {
+            Some(node) => {
+                let answer = self.peers.ask(node, Ask::RulesAcrossSlots, &[], RULES_WAIT_MAX).await;
+                answer.ok().and_then(|answer| postcard::from_bytes(&answer).ok()?)
+            }
+            None => self.rules_across_slots_here().await,
+        };
+        answer.ok_or_else(|| Failure(format!("no leader of group {group} answers")))
+    }
+
+    /// The answer to [`Ask::RulesAcrossSlots`]. `None` unless this node leads.
+    pub(in crate::replication) async fn rules_across_slots_here(&self) -> Option<Option<String>> {
+        let group = self.replicas.led_groups().into_iter().next()?;
+        tokio::time::timeout(RULES_WAIT_MAX, group.read_index()).await.ok()?.ok()?;
+        Some(group.rules_across_slots().await)
     }
 
     /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
@@ -75,9 +104,9 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
     let mean_bytes = memories.iter().map(|memory| memory.used_bytes as f64).sum::<f64>() / memories.len() as f64;
     let needed_bytes = (mean_bytes * nodes as f64 / copies as f64 * after) as u64;
     match memories.iter().map(|memory| memory.max_bytes).filter(|bytes| *bytes > 0).min() {
-        Some(max_bytes) if after > before && needed_bytes > max_bytes => Err(Failure::Refused(format!(
-            "with {} group(s) a node would hold about {needed_bytes} bytes, and maxmemory is {max_bytes}: raise maxmemory \
-             or delete keys first",
+        Some(max_bytes) if after > before && needed_bytes > max_bytes => Err(Failure(format!(
+            "with {} group(s) a node would hold about {needed_bytes} bytes, and has room for {max_bytes}: raise \
+             maxmemory or the memory limit, or delete keys first",
             planned.target_group_count()
         ))),
         Some(_) | None => Ok(()),

@@ -9,8 +9,10 @@ use futures_util::future::join_all;
 
 use crate::bootstrap::{JoinFailure, Newcomer, Terms};
 use crate::cluster::{Address, GroupId, MetaError, MetaOp, NodeId, NodeInfo, Probe, Topology};
+use crate::collections::CollectTree;
 use crate::config::Storage;
-use crate::raft::{Ask, PeerState, ProposeError};
+use crate::group::ProposeError;
+use crate::raft::{Ask, PeerState};
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::peers::check_reachable;
@@ -152,7 +154,7 @@ impl Members {
         let MetaOp::Join { node, info, .. } = join else { return Ok(()) };
         let topology = self.replicas.newest_topology();
         let Some(holder) = topology.node_at(&info.address()).filter(|holder| holder != node) else { return Ok(()) };
-        let held = topology.replicas_on(holder).map(|(group, _)| group).collect();
+        let held = topology.replicas_on(holder).map(|(group, _)| group).collect_tree();
         let spared = self.check_spared(&held, &format!("node {holder}, whose address this is,")).await;
         spared.map_err(|reason| JoinFailure::Later(format!("{reason}; bring it back, or join at another address")))
     }
@@ -190,7 +192,7 @@ impl Members {
 pub(super) fn check_given_up(topology: &Topology, address: &Address, joiner: NodeId) -> Result<(), Failure> {
     let holder = topology.node_at(address).filter(|holder| *holder != joiner);
     match holder.filter(|holder| !topology.is_given_up(*holder)) {
-        Some(holder) => Err(Failure::Later(format!(
+        Some(holder) => Err(Failure(format!(
             "{address} belongs to node {holder}, which is away and not given up yet: it is replaced when it has been away for the cluster's \
              node-down-after, or, where there are nodes enough without it, after `kvorum cluster remove-node {holder} --force`"
         ))),

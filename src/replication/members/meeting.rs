@@ -26,12 +26,12 @@ impl Members {
         let (found, topology) = (self.peers.node_answering(address).await, self.replicas.newest_topology());
         match &found {
             Some((node, _)) if topology.draining(*node).is_some() => {
-                return Err(Failure::Refused(leaves_already(&topology.name_of(*node))));
+                return Err(Failure(leaves_already(&topology.name_of(*node))));
             }
             Some((node, _)) if topology.node(*node).is_some() => return Ok(Some(*node)),
             // Refuse now. Otherwise the node would retry for a few seconds and then go back to being its own cluster.
             Some((node, announced)) => check_given_up(&topology, announced, *node).map_err(|error| {
-                Failure::Refused(format!(
+                Failure(format!(
                     "{error}. Start the new node with an empty directory and --join: it then waits for that"
                 ))
             })?,
@@ -49,10 +49,10 @@ impl Members {
         let answer = ask_at(address, &self.joining_caller(), &words).await?;
         match postcard::from_bytes(&answer) {
             Ok(Probe::Member { cluster }) if cluster == self.replicas.topology().cluster_id() => {
-                Err(Failure::Refused(format!("{address} is this node itself")))
+                Err(Failure(format!("{address} is this node itself")))
             }
             Ok(Probe::Member { .. }) => Ok(()),
-            Ok(_) | Err(_) => Err(Failure::Refused(format!("{address} is not in a cluster"))),
+            Ok(_) | Err(_) => Err(Failure(format!("{address} is not in a cluster"))),
         }
     }
 
@@ -67,7 +67,7 @@ impl Members {
         let wanted = WantedSettings { groups, replicas, hash_check: self.replicas.topology().settings().hash_check };
         // A cluster that does not report its terms checks them itself when the node joins.
         let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
-        check_terms(&terms, wanted, storage, self.replicas.election_timeout()).map(drop).map_err(Failure::Refused)
+        check_terms(&terms, wanted, storage, self.replicas.election_timeout()).map(drop).map_err(Failure)
     }
 
     /// A node that is alone and empty may join a cluster of release 0.1, as with `--join`.
@@ -79,7 +79,7 @@ impl Members {
     pub fn check_alone(&self) -> Result<(), Failure> {
         let topology = self.replicas.newest_topology();
         if topology.nodes().len() > 1 {
-            return Err(Failure::Refused(format!(
+            return Err(Failure(format!(
                 "{} is in a cluster of {} nodes",
                 self.peers.address(),
                 topology.nodes().len()
@@ -87,11 +87,11 @@ impl Members {
         }
         let groups = self.replicas.groups();
         if groups.len() < topology.groups().len() {
-            return Err(Failure::Later(format!("{} is starting", self.peers.address())));
+            return Err(Failure(format!("{} is starting", self.peers.address())));
         }
         match groups.iter().map(|group| group.keyspace().counters().keys).sum::<u64>() {
             0 => Ok(()),
-            keys => Err(Failure::Refused(format!(
+            keys => Err(Failure(format!(
                 "{} holds {keys} keys: it joins no other cluster until it is empty (FLUSHALL)",
                 self.peers.address()
             ))),
@@ -101,11 +101,9 @@ impl Members {
 
 async fn ask_at(address: &Address, caller: &Caller, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
     let answer = tokio::time::timeout(CALL_ANSWER_WAIT_MAX, caller.call(address, words)).await;
-    let answer = answer.map_err(|_| Failure::Unknown(format!("{address} does not answer")))?;
-    let answer = answer.map_err(|error| Failure::Unknown(format!("{address} cannot be reached: {error}")))?;
-    answer
-        .body
-        .map_err(|text| Failure::Refused(format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text))))
+    let answer = answer.map_err(|_| Failure(format!("{address} does not answer")))?;
+    let answer = answer.map_err(|error| Failure(format!("{address} cannot be reached: {error}")))?;
+    answer.body.map_err(|text| Failure(format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text))))
 }
 
 /// Joins the cluster at `address`, after this node has given up its own single-node cluster. `replicas` is the replica

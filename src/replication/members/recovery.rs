@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::cluster::{GroupId, MetaOp, NodeId, ReplicaId, Topology};
+use crate::collections::CollectTree;
 use crate::config::Storage;
 use crate::planted::{self, Bug};
 use crate::raft::{Ask, LogId};
@@ -29,7 +30,8 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 pub enum ReplicaReport {
     Running {
         last: Option<LogId>,
-        /// The voters in the log's newest membership: two sets during a change, and none in an empty log.
+        /// The voters in the log's newest membership: two sets during a change, and none in an empty log. § A replica
+        /// that has dropped its keys reports none either, because it can vote but cannot be elected.
         voters: Vec<BTreeSet<ReplicaId>>,
     },
     /// The group is fenced, and the replica has stopped for good.
@@ -83,7 +85,10 @@ impl Members {
     pub(in crate::replication) fn runnable_replicas(&self, topology: &Topology) -> BTreeMap<GroupId, ReplicaId> {
         let first = *self.recovery.first_replica.borrow();
         let has_ended = |group: &GroupId| topology.is_fenced(*group) || self.recovery.ended.borrow().contains(group);
-        topology.replicas_on(self.replicas.node()).filter(|(group, id)| *id >= first && !has_ended(group)).collect()
+        topology
+            .replicas_on(self.replicas.node())
+            .filter(|(group, id)| *id >= first && !has_ended(group))
+            .collect_tree()
     }
 
     /// The groups in which this node has yet to regain its vote after its start.
@@ -119,7 +124,11 @@ impl Members {
             let answer = self.peers.ask(node, Ask::Survey, &[], ANSWER_WAIT_MAX).await;
             answer.ok().and_then(|answer| postcard::from_bytes(&answer).ok()).unwrap_or_default()
         };
-        join_all(self.replicas.newest_topology().nodes().keys().copied().map(ask)).await.into_iter().flatten().collect()
+        join_all(self.replicas.newest_topology().nodes().keys().copied().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect_tree()
     }
 
     pub(in crate::replication) fn replica_reports(&self) -> Vec<(ReplicaId, ReplicaReport)> {
@@ -127,7 +136,7 @@ impl Members {
         let report = |(group, replica): (GroupId, ReplicaId)| match self.replicas.group(group) {
             _ if stopped.contains(&group) => Some((replica, ReplicaReport::Stopped)),
             Some(group) if group.replica() == replica => {
-                let voters = group.logged_voters();
+                let voters = if group.state().progress.lacks_keys() { Vec::new() } else { group.logged_voters() };
                 Some((replica, ReplicaReport::Running { last: group.log.last_log_id(), voters }))
             }
             Some(_) | None => None,

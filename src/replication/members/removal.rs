@@ -27,12 +27,10 @@ impl Members {
         let found: Vec<&NodeId> = topology.nodes().keys().filter(matches).collect();
         match found[..] {
             [node] => Ok(*node),
-            [] => Err(Failure::Refused(format!(
+            [] => Err(Failure(format!(
                 "no node of this cluster is named {name}: give its id, the beginning of it, or its HOST:PORT"
             ))),
-            _ => {
-                Err(Failure::Refused(format!("{} nodes of this cluster have ids that begin with {name}", found.len())))
-            }
+            _ => Err(Failure(format!("{} nodes of this cluster have ids that begin with {name}", found.len()))),
         }
     }
 
@@ -67,9 +65,7 @@ impl Members {
 
     fn check_not_paused(&self) -> Result<(), Failure> {
         if self.replicas.newest_topology().is_paused() {
-            return Err(Failure::Refused(
-                "rebalancing is paused: first run `kvorum cluster resume-rebalance`".to_owned(),
-            ));
+            return Err(Failure("rebalancing is paused: first run `kvorum cluster resume-rebalance`".to_owned()));
         }
         Ok(())
     }
@@ -95,7 +91,7 @@ impl Members {
                     }
                     Storage::Memory => "if the node is dead, `kvorum cluster remove-node --force` gives up these keys",
                 };
-                return Err(Failure::Refused(format!(
+                return Err(Failure(format!(
                     "group {group} has no quorum without {}, and cannot be rebuilt without one: {remedy}",
                     names.join(" and ")
                 )));
@@ -108,19 +104,17 @@ impl Members {
         let (topology, reachable) = (self.replicas.newest_topology(), self.peers.reachable());
         let name = topology.name_of(node);
         if !reachable.contains(&node) && !gone {
-            return Err(Failure::Later(format!(
-                "{name} is not connected: start it, or use --force if it will not come back"
-            )));
+            return Err(Failure(format!("{name} is not connected: start it, or use --force if it will not come back")));
         }
         if let Some(new) = successor.filter(|new| !reachable.contains(new)) {
-            return Err(Failure::Later(format!("{} is not connected: it cannot take over", topology.name_of(new))));
+            return Err(Failure(format!("{} is not connected: it cannot take over", topology.name_of(new))));
         }
         self.check_places_without(&topology, node, &reachable)?;
         let (left, replicas) =
             (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
         let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
         if loses_copies && !gone && topology.draining(node).is_none() {
-            return Err(Failure::Refused(format!(
+            return Err(Failure(format!(
                 "{left} node(s) would be left for {replicas} replicas of each group: `kvorum cluster remove-node --force` gives up a copy all the same"
             )));
         }
@@ -131,7 +125,7 @@ impl Members {
     pub async fn stay(&self, node: NodeId) -> Result<(), Failure> {
         let topology = self.replicas.newest_topology();
         if topology.draining(node).is_none() {
-            return Err(Failure::Refused(format!("{} is not to leave", topology.name_of(node))));
+            return Err(Failure(format!("{} is not to leave", topology.name_of(node))));
         }
         self.meta.propose_order(Order::Stay { node }).await
     }
@@ -160,7 +154,7 @@ impl Members {
             let leaving = topology.counting_on(node).filter(|other| *other != node);
             let leaving = leaving.map(|other| leaves_already(&topology.name_of(other)));
             let reasons: Vec<String> = reasons.chain(leaving).chain([error.to_string()]).collect();
-            Failure::Refused(reasons.join("; "))
+            Failure(reasons.join("; "))
         })
     }
 }

@@ -24,7 +24,8 @@ use tokio::sync::Notify;
 use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::config::Storage;
-use crate::raft::{Acks, Ask, Group, LeaderId, MembershipStatus, NodeLog};
+use crate::group::Group;
+use crate::raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use crate::replication::members::handle::Members;
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);

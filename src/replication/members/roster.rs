@@ -1,6 +1,6 @@
 //! A server's part in keeping the list of proxies: it admits them, and the meta leader forgets those that have gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::bootstrap::{JoinFailure, ProxyRequest};
 use crate::clock::until_tick;
 use crate::cluster::{MetaError, MetaOp, NodeId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::replication::members::handle::Members;
 use crate::replication::polling::wait_until;
 
@@ -45,14 +46,14 @@ impl Members {
 
     /// Runs until aborted, and acts while this node leads the meta group.
     pub async fn forget_absent_proxies(self: Arc<Self>) {
-        let mut looks = BTreeMap::<NodeId, u32>::new();
+        let mut looks = SortedMap::<NodeId, u32>::new();
         loop {
             tokio::time::sleep(until_tick(LOOK_INTERVAL)).await;
             let topology = self.replicas.newest_topology();
             let absent = topology.proxies().keys().filter(|node| self.meta.leads() && !self.peers.is_present(**node));
             looks = absent.map(|node| (*node, looks.get(node).map_or(1, |count| count.saturating_add(1)))).collect();
             let nodes: BTreeSet<NodeId> =
-                looks.iter().filter(|(_, count)| **count >= ABSENT_LOOKS_MAX).map(|(node, _)| *node).collect();
+                looks.iter().filter(|(_, count)| **count >= ABSENT_LOOKS_MAX).map(|(node, _)| *node).collect_tree();
             let count = nodes.len();
             if count > 0 && self.meta.propose(&MetaOp::ForgetProxies { nodes }).await.is_ok() {
                 tracing::info!(count, "forgot proxies that are connected to no server");

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::{GroupId, MetaOp, MetaOutcome, NodeId, ReplicaId};
-use crate::raft::{ChangeError, MembershipStatus, MetaGroup, ProposeError};
+use crate::group::{MetaGroup, ProposeError};
+use crate::raft::{ChangeError, MembershipStatus};
 use crate::replication::long_messages::LongMessages;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::{FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Order};
-use crate::raft::{ASK_BYTES_MAX, Ask, ProposeError};
+use crate::group::ProposeError;
+use crate::raft::{ASK_BYTES_MAX, Ask};
 use crate::random;
 use crate::replication::failure::Failure;
 use crate::replication::long_messages::parts_of;
@@ -62,8 +63,8 @@ impl Meta {
             };
             match proposed {
                 Ok(()) => return Ok(()),
-                Err(NotProposed::Refused(reason)) => return Err(Failure::Refused(reason)),
-                Err(NotProposed::Later(reason)) if Instant::now() > deadline => return Err(Failure::Unknown(reason)),
+                Err(NotProposed::Refused(reason)) => return Err(Failure(reason)),
+                Err(NotProposed::Later(reason)) if Instant::now() > deadline => return Err(Failure(reason)),
                 Err(NotProposed::Later(_)) => tokio::time::sleep(PROPOSE_PAUSE).await,
             }
         }

@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::{Ask, Group, Heir, Leaderships, MembershipStatus, TransferError, leader_transfer};
+use crate::group::{Group, Heir, Leaderships, TransferError, leader_transfer};
+use crate::raft::{Ask, MembershipStatus};
 use crate::replication::failure::Failure;
 use crate::replication::moves::handle::Moves;
 
@@ -73,7 +74,7 @@ impl Moves {
     pub async fn take_leadership(&self) -> Result<(), Failure> {
         let (hints, groups) = (self.routes.hints(), self.replicas.groups());
         if groups.is_empty() {
-            return Err(Failure::Refused("this node has no replica, so it cannot lead a group".to_owned()));
+            return Err(Failure("this node has no replica, so it cannot lead a group".to_owned()));
         }
         for group in groups.iter() {
             // § A leader that has lost its quorum still believes that it leads.
@@ -83,7 +84,7 @@ impl Moves {
             }
             let leader = hints.leader(group.id()).filter(|leader| self.peers.transport().is_connected(leader.node));
             let leader = leader.ok_or_else(|| {
-                Failure::Later(format!(
+                Failure(format!(
                     "group {} has no leader with a quorum, and cannot be taken over without one; if its nodes are gone \
                      for good, see `kvorum cluster reset-groups`",
                     group.id()
@@ -91,12 +92,11 @@ impl Moves {
             })?;
             let body = postcard::to_stdvec(&(group.id(), group.replica())).expect("two numbers encode");
             let answer = self.peers.ask(leader.node, Ask::Transfer, &body, TRANSFER_WAIT_MAX).await;
-            let answer = answer.map_err(|error| {
-                Failure::Unknown(format!("the leader of group {} does not answer: {error}", group.id()))
-            })?;
+            let answer = answer
+                .map_err(|error| Failure(format!("the leader of group {} does not answer: {error}", group.id())))?;
             let outcome =
                 postcard::from_bytes::<Result<(), String>>(&answer).unwrap_or_else(|error| Err(error.to_string()));
-            outcome.map_err(Failure::Unknown)?;
+            outcome.map_err(Failure)?;
         }
         Ok(())
     }

@@ -9,7 +9,9 @@
 //! question: postcard (group, slot, offset) | part of the page
 //! answer:   postcard Result<(), text>
 //! ```
-//! A lost, late or duplicated question does no harm: see `raft/state_machine/slots.rs`. The caller relies only on the
+//! From feature level 5 on, `Begin` has the slot's size as a u64 in place of a page.
+//!
+//! A lost, late or duplicated question does no harm: see `group/state_machine/slots.rs`. The caller relies only on the
 //! state in the answer.
 
 use std::time::Duration;
@@ -20,7 +22,8 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
 use crate::cluster::{GroupId, MoveId};
-use crate::raft::{Ask, Held, MoveOp};
+use crate::group::{Held, MoveOp};
+use crate::raft::Ask;
 use crate::replication::long_messages::{last_part_offset, parts_of};
 use crate::replication::moves::handle::Moves;
 use crate::slot::{SLOT_COUNT, Slot};
@@ -123,6 +126,22 @@ impl Moves {
         if slot.index() >= SLOT_COUNT {
             return Err(Refusal::ForNow(format!("there is no slot {slot}")));
         }
+        let (page, coming_bytes) = match step {
+            MoveOp::Begin { .. } => {
+                // It drops what an earlier attempt has staged.
+                let (_, staged_bytes) = group.keyspace().slot_size(slot);
+                (&[][..], page.try_into().map_or(0, u64::from_le_bytes).saturating_sub(staged_bytes))
+            }
+            MoveOp::Stage { .. } => (page, page.len() as u64),
+            MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => (page, 0),
+        };
+        if coming_bytes > 0 && !group.can_take_in(coming_bytes) {
+            return Err(Refusal::ForGood("its nodes have no memory for the slot".to_owned()));
+        }
+        if matches!(step, MoveOp::Stage { .. }) {
+            let room = tokio::time::timeout(STEP_WAIT_MAX / 2, group.spend_on_page(coming_bytes)).await;
+            room.map_err(|_| Refusal::ForNow("it is short of memory".to_owned()))?;
+        }
         // § Refuse an invalid page before logging it, because an op that cannot be applied ends the process.
         group.keyspace().check_page(slot, page).map_err(|error| Refusal::ForNow(error.to_string()))?;
         // The remaining disk space is kept for steps that clients wait for.
@@ -168,7 +187,7 @@ fn check_time(step: &MoveOp, clock: Timestamp) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::Attempt;
+    use crate::group::Attempt;
 
     #[test]
     fn a_slot_from_a_group_whose_time_is_far_ahead_is_refused_for_good_at_its_first_and_last_step() {

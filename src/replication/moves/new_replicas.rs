@@ -3,14 +3,14 @@
 //! openraft sends a new replica the whole log, and sends a snapshot only if part of the log is purged. When values are
 //! overwritten often, the log is several times as large as the data, and the new node must apply all of it while
 //! serving clients. So the leader purges the first entry before adding the replica, which then gets the newest snapshot
-//! and the entries after it. The other entries are kept as usual (`raft/group/maintenance.rs`), for followers that were
-//! away.
+//! and the entries after it. The other entries are kept as usual (`group/replica/maintenance.rs`), for followers that
+//! were away.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::raft::Group;
+use crate::group::Group;
 use crate::replication::moves::handle::Moves;
 
 /// Writing a snapshot costs about `1 / WRITING_PART` of sending and installing as many bytes.

@@ -31,7 +31,7 @@ impl Moves {
             let topology = self.replicas.newest_topology();
             if topology.leaving_groups().contains(&to) {
                 // Slots moved to this group would be moved away again at once.
-                return Err(Failure::Refused(format!(
+                return Err(Failure(format!(
                     "group {to} is to be dissolved, as there are more groups than the cluster should have: see kvorum cluster status"
                 )));
             }
@@ -39,7 +39,7 @@ impl Moves {
                 // This includes slots that `to` still owns, since their open move would take them away.
                 if slots.remove(&moved.slot) && moved.to != to {
                     let Move { slot, to, .. } = moved;
-                    return Err(Failure::Refused(format!(
+                    return Err(Failure(format!(
                         "slot {slot} is moving already, to group {to}: `kvorum cluster move-slots --cancel` gives that up"
                     )));
                 }
@@ -72,7 +72,7 @@ impl Moves {
                 return Err(error);
             }
         }
-        Err(Failure::Later("other moves were started again and again".to_owned()))
+        Err(Failure("other moves were started again and again".to_owned()))
     }
 
     /// Waits, for a limited time, until both groups have cleaned up after each finished move of these slots. A slot
@@ -104,7 +104,7 @@ impl Moves {
         }
         match tokio::time::timeout(wait_max, self.wait_moved(to, slots)).await {
             Ok(moved) => moved,
-            Err(_) => Err(Failure::Unknown("it takes long and goes on, see kvorum cluster status".to_owned())),
+            Err(_) => Err(Failure("it takes long and goes on, see kvorum cluster status".to_owned())),
         }
     }
 
@@ -123,13 +123,13 @@ impl Moves {
             seen |= given_up.is_none();
             if let Some(slot) = given_up.filter(|_| seen || began.elapsed() > MOVE_SEEN_WAIT) {
                 let owner = topology.group_of(slot);
-                return Err(Failure::Refused(format!(
+                return Err(Failure(format!(
                     "slot {slot} stays in group {owner}: its move was given up, see kvorum cluster events"
                 )));
             }
             match tokio::time::timeout(START_SEEN_WAIT, topologies.changed()).await {
                 Ok(Ok(())) | Err(_) => (),
-                Ok(Err(_)) => return Err(Failure::Unknown("the node stops".to_owned())),
+                Ok(Err(_)) => return Err(Failure("the node stops".to_owned())),
             }
         }
     }
@@ -144,9 +144,7 @@ impl Moves {
             }
             self.cancel_moves(unwanted).await?;
         }
-        Err(Failure::Later(
-            "these slots are moved again and again: first run `kvorum cluster pause-rebalance`".to_owned(),
-        ))
+        Err(Failure("these slots are moved again and again: first run `kvorum cluster pause-rebalance`".to_owned()))
     }
 
     /// Returns a topology that includes every move started before this call. As proof it proposes an empty set of moves
@@ -183,6 +181,6 @@ impl Moves {
         let is_over = |now: &Topology| !ids.iter().any(|id| now.slot_move(*id).is_some_and(Move::is_open));
         let known = topologies.wait_for(|now| now.as_ref().is_some_and(|now| is_over(now)));
         let known = tokio::time::timeout(MOVE_SEEN_WAIT, known).await;
-        known.map_or_else(|_| Err(Failure::Unknown("this node has not heard of it yet".to_owned())), |_| Ok(()))
+        known.map_or_else(|_| Err(Failure("this node has not heard of it yet".to_owned())), |_| Ok(()))
     }
 }

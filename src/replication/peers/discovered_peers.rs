@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, Epoch, NodeId, NodeInfo};
+use crate::collections::CollectTree;
 use crate::replication::peers::handle::Peers;
 use crate::replication::peers::presence::check_reachable;
 
@@ -68,7 +69,8 @@ impl Peers {
             return;
         }
         let sound = nodes.into_iter().filter(|(_, info)| check_reachable(info).is_ok());
-        let nodes = sound.filter(|(node, info)| topology.node(*node) != Some(info)).take(HEARD_NODES_MAX).collect();
+        let nodes =
+            sound.filter(|(node, info)| topology.node(*node) != Some(info)).take(HEARD_NODES_MAX).collect_tree();
         self.set_news(Some(MemberList { epoch, nodes }), is_trusted);
     }
 

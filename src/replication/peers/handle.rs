@@ -1,6 +1,6 @@
 //! Sending to other nodes: questions, records and channels over the peer links, and calls at client ports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::bootstrap::Caller;
 use crate::cluster::{self, Address, KeyState, NodeId, NodeInfo, Topology};
+use crate::collections::SortedMap;
 use crate::raft::{Ask, CallError, Channel, Records, Transport};
 use crate::replication::peers::discovered_peers::Hearsay;
 use crate::replication::peers::relaying::Relays;
@@ -36,9 +37,9 @@ pub(crate) struct Peers {
     tls: Tls,
     pub(super) hearsay: Mutex<Hearsay>,
     /// For each connected peer, the nodes that it last reported being connected to.
-    pub(super) connected: Mutex<BTreeMap<NodeId, BTreeSet<NodeId>>>,
+    pub(super) connected: Mutex<SortedMap<NodeId, BTreeSet<NodeId>>>,
     /// The highest feature level that each connected node supports.
-    pub(super) levels: Mutex<BTreeMap<NodeId, u16>>,
+    pub(super) levels: Mutex<SortedMap<NodeId, u16>>,
     pub(super) relays: Relays,
     pub(super) server_questions: ServerQuestions,
 }

@@ -1,9 +1,10 @@
 //! Which nodes are linked: to this node, and by their own reports to each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::{Absent, Leaderless, NodeId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::PeerState;
 use crate::replication::peers::handle::Peers;
 
@@ -23,7 +24,7 @@ impl Peers {
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let peers = self.states();
         let connected = peers.iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node);
-        connected.chain([self.replicas.node()]).collect()
+        connected.chain([self.replicas.node()]).collect_tree()
     }
 
     /// Whether anything is received from `node` within an election timeout, which shows that it is running and
@@ -44,7 +45,7 @@ impl Peers {
         let pairs = members().flat_map(|one| members().map(move |other| (one, other)));
         let cut =
             pairs.filter(|((one, its), (other, theirs))| one < other && !its.contains(other) && !theirs.contains(one));
-        cut.map(|((one, _), (other, _))| (*one, *other)).collect()
+        cut.map(|((one, _), (other, _))| (*one, *other)).collect_tree()
     }
 
     /// The absent nodes and leaderless groups, for display to clients. No decision depends on this: each group replaces
@@ -55,14 +56,14 @@ impl Peers {
             let long = since.elapsed() > FAILED_AFTER;
             (*group, if long { Leaderless::Long } else { Leaderless::Shortly })
         });
-        let leaderless = leaderless.collect();
+        let leaderless = leaderless.collect_tree();
         Absent { lost: self.routes.lost(), failed: self.failed_nodes(), leaderless }
     }
 
     /// The peers that have had no connection for `FAILED_AFTER`.
     pub(in crate::replication) fn failed_nodes(&self) -> BTreeSet<NodeId> {
         let failed = |peer: &PeerState| peer.lost_for.is_some_and(|lost_for| lost_for > FAILED_AFTER);
-        self.states().iter().filter(|peer| failed(peer)).map(|peer| peer.node).collect()
+        self.states().iter().filter(|peer| failed(peer)).map(|peer| peer.node).collect_tree()
     }
 
     /// Whether a connected peer has reported a link to `node`.
@@ -73,7 +74,7 @@ impl Peers {
     /// Reads the links that each connected peer has last reported.
     pub(in crate::replication) fn read_links<T>(
         &self,
-        read: impl FnOnce(&BTreeMap<NodeId, BTreeSet<NodeId>>) -> T,
+        read: impl FnOnce(&SortedMap<NodeId, BTreeSet<NodeId>>) -> T,
     ) -> T {
         read(&self.connected.lock())
     }

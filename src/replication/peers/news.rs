@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::{Hints, News, NodeId, Postscript, Topology};
+use crate::collections::CollectTree;
 use crate::raft::known_level;
 use crate::replication::peers::handle::Peers;
 
@@ -22,7 +23,7 @@ impl Peers {
             level: known_level(),
             wall: Timestamp::wall_now(),
             leaving: self.routes.is_leaving(),
-            connected: peers.filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect(),
+            connected: peers.filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect_tree(),
             late: self.routes.late_here(),
         };
         let mut ips = self.transport.proved_ips();

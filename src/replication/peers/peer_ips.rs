@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::cluster::NodeId;
+use crate::collections::CollectTree;
 use crate::raft::{blocking, replace_file};
 use crate::replication::peers::handle::Peers;
 
@@ -44,7 +45,7 @@ fn encode(ips: &BTreeMap<NodeId, IpAddr>) -> String {
 
 fn decode(text: &str) -> BTreeMap<NodeId, IpAddr> {
     let pairs = text.lines().filter_map(|line| line.split_once(' '));
-    pairs.filter_map(|(node, ip)| Some((NodeId::parse(node.as_bytes())?, ip.parse().ok()?))).collect()
+    pairs.filter_map(|(node, ip)| Some((NodeId::parse(node.as_bytes())?, ip.parse().ok()?))).collect_tree()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bootstrap::{Caller, JoinFailure};
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo};
-use crate::raft::ProposeError;
+use crate::group::ProposeError;
 use crate::replication::failure::Failure;
 use crate::replication::peers::discovered_peers::Witness;
 use crate::replication::peers::handle::Peers;
@@ -90,7 +90,7 @@ impl Peers {
     /// Records the caller's encoded presence and returns this node's. `is_client` is true if the caller is allowed to
     /// send any command.
     pub fn exchange_presence(&self, caller: &[u8], is_client: bool) -> Result<Vec<u8>, Failure> {
-        let caller = postcard::from_bytes(caller).map_err(|error| Failure::Refused(error.to_string()))?;
+        let caller = postcard::from_bytes(caller).map_err(|error| Failure(error.to_string()))?;
         self.hear_presence(&caller, is_client);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
     }

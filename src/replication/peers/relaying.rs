@@ -8,7 +8,7 @@
 //! question    receiver's node id, 20 bytes | kind u8 | the question that is carried
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::{ClientTag, NodeId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::{Ask, CallError, PUBLISHED_BYTES_MAX};
 use crate::replication::peers::arrivals::{Arrivals, Sequence};
 use crate::replication::peers::handle::Peers;
@@ -34,13 +35,13 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Relays {
     /// § Locked while a record is queued, so that records leave in the order of their numbers.
     outgoing: Mutex<Outgoing>,
-    incoming: Mutex<BTreeMap<NodeId, Arrivals>>,
+    incoming: Mutex<SortedMap<NodeId, Arrivals>>,
 }
 
 #[derive(Debug, Default)]
 struct Outgoing {
     last_number: u64,
-    paths: BTreeMap<NodeId, Path>,
+    paths: SortedMap<NodeId, Path>,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +64,7 @@ impl Peers {
     /// This node, and all servers and proxies that it can send records to.
     pub fn reachable_with_proxies(&self) -> BTreeSet<NodeId> {
         let linked = self.transport.proxies().into_iter().filter(|peer| peer.connected_for.is_some());
-        self.reachable().into_iter().chain(linked.map(|peer| peer.node)).chain(self.relayed_proxies()).collect()
+        self.reachable().into_iter().chain(linked.map(|peer| peer.node)).chain(self.relayed_proxies()).collect_tree()
     }
 
     pub(super) fn relayed_proxies(&self) -> Vec<NodeId> {
@@ -102,7 +103,7 @@ impl Peers {
     pub(super) fn relay_record(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) -> bool {
         let mut outgoing = self.relays.outgoing.lock();
         outgoing.last_number += 1;
-        let (number, mut by_server) = (outgoing.last_number, BTreeMap::<NodeId, Vec<_>>::new());
+        let (number, mut by_server) = (outgoing.last_number, SortedMap::<NodeId, Vec<_>>::new());
         for (_, path) in outgoing.paths.iter_mut().filter(|(proxy, _)| is_for(**proxy)) {
             debug_assert!(!path.servers.is_empty(), "a path without servers is removed");
             let previous = std::mem::replace(&mut path.last_number, number);

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::bootstrap::{JoinFailure, ProxyRequest, Reporter, WRONG_KEY};
 use crate::clock::until_tick;
 use crate::cluster::{Address, MetaOp, NodeInfo, Topology};
+use crate::collections::CollectTree;
 use crate::replication::polling::wait_until;
 use crate::replication::proxy::handle::Proxy;
 
@@ -44,7 +45,8 @@ impl Proxy {
             look_until(|| !self.peers.is_joined()).await;
             let topology = self.replicas.topology();
             let members = topology.nodes().values().filter(|info| info.is_known()).take(MEMBERS_ASKED_MAX);
-            let addresses: BTreeSet<Address> = members.map(NodeInfo::address).chain(listed.iter().cloned()).collect();
+            let addresses: BTreeSet<Address> =
+                members.map(NodeInfo::address).chain(listed.iter().cloned()).collect_tree();
             let search = Search { proxy: self, request, listed, foreign: Mutex::default() };
             let asking = select_all(addresses.iter().map(|address| Box::pin(search.keep_asking(address))));
             tokio::select! {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::raft::Group;
+use crate::group::Group;
 use crate::replication::members::Members;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
@@ -52,7 +52,9 @@ impl Readiness {
     /// A rolling restart waits for this, because the next node's leaderships move here, and nothing commits without
     /// this node while the next one is down.
     pub fn cluster_readiness(&self) -> Result<(), NotReady> {
+        self.check_unity()?;
         self.check_proxy_links()?;
+        self.check_memory()?;
         // This is read first, because a learner passes for caught up, and may be promoted at any moment.
         let unvoted = self.groups_awaiting_vote().into_iter().find(|group| self.routes.is_led(*group));
         let topology = self.replicas.topology();

@@ -4,10 +4,11 @@
 //! of this node. The conditions gate only the first readiness. If they applied later too, one unreachable node would
 //! take all the others out of service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::replication::readiness::cluster_readiness::Readiness;
 use crate::replication::readiness::not_ready::NotReady;
 
@@ -92,12 +93,12 @@ impl Readiness {
         let (topology, peers) = (self.replicas.topology(), self.peers.states());
         let shared = topology.replicas_on(self.replicas.node()).filter_map(|(group, _)| topology.group(group));
         let mut voters: BTreeSet<NodeId> =
-            shared.flat_map(|info| info.replicas.values().chain(info.departing.values())).copied().collect();
+            shared.flat_map(|info| info.replicas.values().chain(info.departing.values())).copied().collect_tree();
         let meta = self.meta.membership();
         if meta.voters.contains(&self.replicas.meta_replica()) {
             voters.extend(meta.voters.iter().filter_map(|voter| meta.members.get(voter)).copied());
         }
-        let linked = peers.iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect();
+        let linked = peers.iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect_tree();
         voters.retain(|node| *node != self.replicas.node() && topology.node(*node).is_some());
         let unlinked = self.peers.read_links(|reports| unlinked_voter(&voters, &linked, reports));
         if let Some(node) = unlinked {
@@ -120,7 +121,7 @@ fn has_vote(voter_sets: &[BTreeSet<ReplicaId>], replica: ReplicaId) -> bool {
 fn unlinked_voter(
     voters: &BTreeSet<NodeId>,
     linked: &BTreeSet<NodeId>,
-    reports: &BTreeMap<NodeId, BTreeSet<NodeId>>,
+    reports: &SortedMap<NodeId, BTreeSet<NodeId>>,
 ) -> Option<NodeId> {
     let may_live = |voter: &NodeId| linked.iter().any(|peer| reports.get(peer).is_none_or(|its| its.contains(voter)));
     voters.difference(linked).copied().find(may_live)

@@ -7,13 +7,16 @@ use std::time::Duration;
 use crate::cluster::GroupId;
 use crate::replication::readiness::cluster_readiness::Readiness;
 use crate::replication::readiness::not_ready::NotReady;
+use crate::replication::reports::Unity;
 
 impl Readiness {
     /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`. Fails
     /// while the node is cut off or can serve no key at all. The first success has further conditions; see
     /// `first_readiness.rs`. The error gives the reason.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), NotReady> {
+        self.check_unity()?;
         self.check_proxy_links()?;
+        self.check_memory()?;
         let topology = self.replicas.topology();
         // § This applies to a leaderless group too. It may still elect a leader, unless the next restart takes its
         // quorum.
@@ -57,6 +60,19 @@ impl Readiness {
     /// Whether `node_readiness` has succeeded since the start.
     pub fn has_been_ready(&self) -> bool {
         self.first_readiness.has_passed()
+    }
+
+    pub(super) fn check_unity(&self) -> Result<(), NotReady> {
+        match self.reports.unity() {
+            Unity::Whole => Ok(()),
+            Unity::Unknown => Err(NotReady::AsksListed),
+            Unity::SplitFrom(address) => Err(NotReady::Split(address)),
+        }
+    }
+
+    pub(super) fn check_memory(&self) -> Result<(), NotReady> {
+        let needed = self.replicas.accounts().catch_up.needed_limit();
+        needed.map_or(Ok(()), |(group, bytes)| Err(NotReady::AwaitsMemory { group, bytes }))
     }
 
     /// A proxy has no replica that would tell it when a leader has lost its quorum, so it goes by its own links.

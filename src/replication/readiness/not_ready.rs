@@ -1,12 +1,16 @@
 //! The reasons why a node is not ready, as `/readyz` and `kvorum health` show them.
 
-use crate::cluster::GroupId;
+use crate::cluster::{Address, GroupId, SPLIT_ADVICE};
 use crate::replication::settings::AWAITS_SOURCE;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotReady {
     #[error("the cluster is still being founded")]
     Founding,
+    #[error("this node is asking the listed addresses for their cluster")]
+    AsksListed,
+    #[error("the listed node {0} is in another cluster, with other data. {advice}", advice = SPLIT_ADVICE)]
+    Split(Address),
     #[error("the meta group has not logged this node's cluster-wide settings yet")]
     UnloggedFlags,
     #[error("{AWAITS_SOURCE}")]
@@ -25,6 +29,8 @@ pub(crate) enum NotReady {
     SeeksLeader(GroupId),
     #[error("the replica of group {0} waits for disk space for a snapshot")]
     AwaitsSpace(GroupId),
+    #[error("the replica of group {group} waits for memory: this node needs a limit of at least {} MiB", .bytes >> 20)]
+    AwaitsMemory { group: GroupId, bytes: u64 },
     #[error("the replica of group {0} is catching up with its leader")]
     CatchingUp(GroupId),
     #[error("the replica of group {0} is catching up with its leader, and does not vote yet")]

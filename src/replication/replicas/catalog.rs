@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::{StoredIndex, StoredIndexes};
-use crate::raft::{Group, IndexId};
+use crate::collections::CollectTree;
+use crate::group::{Group, IndexId};
 use crate::replication::replicas::handle::Replicas;
 use crate::search::Definition;
 
@@ -37,6 +38,7 @@ impl Catalog {
 
     /// Makes the replica keep exactly these indexes, unless it has been given a later version.
     pub fn hand_to(&self, group: &Group) {
+        group.inherit_indexes(self.version(), self.by_id.keys().next_back().copied());
         if group.indexes_version() < self.version() {
             let indexes = self.by_id.iter().map(|(id, definition)| (IndexId(*id), definition.clone()));
             group.set_indexes(self.version(), &indexes.collect::<Vec<_>>());
@@ -58,7 +60,7 @@ impl Replicas {
     pub fn catalog(&self) -> Arc<Catalog> {
         let (stored, mut known) = (self.newest_topology().indexes().clone(), self.catalog.lock());
         if known.version() < stored.version() {
-            let by_id = stored.iter().filter_map(|index| Some((index.id, known.parse(index)?))).collect();
+            let by_id = stored.iter().filter_map(|index| Some((index.id, known.parse(index)?))).collect_tree();
             *known = Arc::new(Catalog { stored, by_id });
         }
         known.clone()

@@ -2,7 +2,7 @@
 //!
 //! Only the coordinator, or a proxy's router, makes changes. Other tasks read atomically swapped values and never wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,8 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::{Event, GroupId, NodeId, ReplicaId, Topology};
+use crate::collections::SortedMap;
 use crate::config::ConfigTable;
-use crate::raft::{Group, MemoryAccounts, MetaState, Observer, ObserverCell, ReplicaSeed, Space, Walls};
+use crate::group::{Group, MemoryAccounts, MetaState, Observer, ObserverCell, ReplicaSeed};
+use crate::raft::{Space, Walls};
 use crate::replication::replicas::catalog::Catalog;
 
 /// What servers and proxies both start with.
@@ -27,7 +29,7 @@ pub(in crate::replication) struct Basis {
     pub election_timeout: Duration,
 }
 
-type Running = BTreeMap<GroupId, Arc<Group>>;
+type Running = SortedMap<GroupId, Arc<Group>>;
 
 pub(crate) struct Replicas {
     node: NodeId,

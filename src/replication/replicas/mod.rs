@@ -6,4 +6,3 @@ mod memory;
 
 pub(crate) use catalog::Catalog;
 pub(super) use handle::{Basis, Replicas, all_groups};
-pub(super) use memory::MEASURE_INTERVAL;

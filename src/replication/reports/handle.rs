@@ -1,14 +1,16 @@
 //! The state that the reports share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::cluster::GroupId;
+use crate::collections::SortedMap;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
+use crate::replication::reports::splits::Unity;
 use crate::replication::reports::stalls::GroupProgress;
 use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
@@ -21,7 +23,8 @@ pub(crate) struct Reports {
     pub(super) meta: Arc<Meta>,
     pub(super) settings: Arc<ClusterSettings>,
     /// The replication progress of the groups that this node leads.
-    pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
+    pub(super) progress: ArcSwap<SortedMap<GroupId, GroupProgress>>,
+    pub(super) unity: Mutex<Unity>,
 }
 
 impl Reports {
@@ -39,6 +42,7 @@ impl Reports {
             meta: meta.clone(),
             settings: settings.clone(),
             progress: ArcSwap::default(),
+            unity: Mutex::default(),
         }
     }
 }

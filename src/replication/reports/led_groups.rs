@@ -8,7 +8,9 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
-use crate::raft::{ASK_BYTES_MAX, Ask, Group, MembershipStatus};
+use crate::collections::{CollectTree, SortedMap};
+use crate::group::Group;
+use crate::raft::{ASK_BYTES_MAX, Ask, MembershipStatus};
 use crate::replication::reports::handle::Reports;
 use crate::replication::reports::stalls::Stall;
 
@@ -41,7 +43,7 @@ pub struct LedGroup {
     pub space: DiskSpace,
     /// Encoded separately from the other fields; see `encode_led`.
     #[serde(skip)]
-    pub(super) stalls: BTreeMap<ReplicaId, Stall>,
+    pub(super) stalls: SortedMap<ReplicaId, Stall>,
 }
 
 impl LedGroup {
@@ -50,13 +52,23 @@ impl LedGroup {
         // Report no voters during a change, because the old voters still count.
         let voters = if status.joint { BTreeSet::new() } else { status.voters.clone() };
         let (members, departing, space) = (BTreeSet::new(), BTreeSet::new(), DiskSpace::Enough);
-        let stalls = BTreeMap::new();
-        Self { voters, lag: lag.collect(), members, departing, keys, moved: (0, 0), move_trouble: None, space, stalls }
+        let stalls = SortedMap::new();
+        Self {
+            voters,
+            lag: lag.collect_tree(),
+            members,
+            departing,
+            keys,
+            moved: (0, 0),
+            move_trouble: None,
+            space,
+            stalls,
+        }
     }
 
     pub(super) fn of_group(reports: &Reports, group: &Group) -> Self {
         let topology = reports.replicas.topology();
-        let departing = topology.group(group.id()).map(|info| info.departing.keys().copied().collect());
+        let departing = topology.group(group.id()).map(|info| info.departing.keys().copied().collect_tree());
         let members = group.members_at_rest();
         let keys = Some(group.keyspace().counters().keys);
         let (moved, move_trouble, space) = (group.moved(), group.move_trouble(), group.space());
@@ -66,7 +78,7 @@ impl LedGroup {
 
     pub(super) fn of_meta(reports: &Reports) -> Self {
         let status = reports.meta.membership();
-        Self { members: status.members.keys().copied().collect(), ..Self::new(&status, None) }
+        Self { members: status.members.keys().copied().collect_tree(), ..Self::new(&status, None) }
     }
 }
 
@@ -78,7 +90,7 @@ impl Reports {
         let all = std::iter::once(GroupId::META).chain(topology.groups().keys().copied());
         let elsewhere = all.filter(|group| !led.contains_key(group)).filter_map(|group| hints.leader(group));
         let leaders: BTreeSet<NodeId> =
-            elsewhere.map(|leader| leader.node).filter(|node| *node != self.replicas.node()).collect();
+            elsewhere.map(|leader| leader.node).filter(|node| *node != self.replicas.node()).collect_tree();
         for answer in join_all(leaders.into_iter().map(|node| self.ask_led_groups(node))).await {
             led.extend(answer);
         }
@@ -104,7 +116,7 @@ impl Reports {
             let stalls = progress.get(&group).map(|progress| progress.stalls.clone()).unwrap_or_default();
             (group, LedGroup { stalls, ..led })
         };
-        groups.into_iter().flatten().chain(meta).map(with_stalls).collect()
+        groups.into_iter().flatten().chain(meta).map(with_stalls).collect_tree()
     }
 
     async fn ask_led_groups(&self, node: NodeId) -> BTreeMap<GroupId, LedGroup> {
@@ -144,7 +156,7 @@ fn decode_led(bytes: &[u8]) -> BTreeMap<GroupId, LedGroup> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::TROUBLE_BYTES_MAX;
+    use crate::group::TROUBLE_BYTES_MAX;
 
     #[test]
     fn the_figures_of_a_thousand_groups_fit_one_answer() {

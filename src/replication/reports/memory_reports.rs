@@ -1,4 +1,6 @@
-//! What nodes tell each other for eviction, outside the log and at best effort: their memory use, and access hints.
+//! What nodes tell each other about memory, outside the log and at best effort: their use, credit and access hints.
+//!
+//! A report is a postcard `Message`. From feature level 5 an `Appendix` follows it, and the answer is an `Offer`.
 //!
 //! An access hint is the mark of a key that was read at one replica. Without hints, a leader would evict the keys that
 //! are read most at followers, and a new leader those that were read most at its predecessor.
@@ -6,7 +8,6 @@
 //! § These messages never hold up Raft. Each is small, few are unanswered per peer, and what cannot be sent is dropped.
 //! § They are sent only at a feature level that allows eviction, and only to peers whose protocol carries that level.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,18 +17,22 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, Topology};
+use crate::collections::SortedMap;
 use crate::command::OpCode;
+use crate::group::{Application, Offer, Report, Tally};
 use crate::keyspace::{AccessHint, Picker};
-use crate::raft::{Ask, Report};
+use crate::raft::Ask;
 use crate::replication::reports::handle::Reports;
+use crate::task::Spawn;
 
+/// The feature level of the release that gives credit.
+const CREDIT_LEVEL: u16 = 5;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between reports while a node is under memory pressure.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// Peers that share no group with this node need only its tick (the clock of the access marks), and get a report this
-/// often.
-const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
-/// Without a memory limit there is nothing to report.
+/// Peers get a report this often if they share no group with this node, or if nothing is evicted and credit is ample.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the accounts are refreshed while the data has no limit.
 const UNUSED_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -45,6 +50,13 @@ struct Message {
     hints: Vec<(GroupId, Vec<AccessHint>)>,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+struct Appendix {
+    maxmemory_bytes: u64,
+    /// One for each group that the sender leads.
+    applications: Vec<(GroupId, Application)>,
+}
+
 /// The messages to one peer.
 #[derive(Default)]
 struct Outbox {
@@ -56,28 +68,39 @@ impl Reports {
     /// Runs until it is aborted with its node.
     pub async fn report_memory(self: Arc<Self>) {
         let memory = self.replicas.accounts();
-        let (mut outboxes, mut pickers, mut probed) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
+        let (mut outboxes, mut pickers, mut probed) = (SortedMap::new(), SortedMap::new(), Instant::now());
+        let mut interval = Duration::ZERO;
         loop {
             // Pick up changed settings even if no entry is being applied.
             memory.refresh();
-            if !memory.is_active() || !memory.may_evict() {
+            let is_active = memory.is_active() && memory.may_evict();
+            if !is_active && !memory.ledger.is_limited() {
                 tokio::time::sleep(until_tick(UNUSED_INTERVAL)).await;
                 continue;
             }
-            if probed.elapsed() >= PROBE_INTERVAL {
+            if is_active && probed.elapsed() >= PROBE_INTERVAL {
                 probed = Instant::now();
                 probe(&self, &mut pickers);
             }
-            send(&self, &mut outboxes);
-            tokio::time::sleep(INTERVAL_MIN).await;
-            let _ = tokio::time::timeout(INTERVAL - INTERVAL_MIN, memory.report_due.notified()).await;
+            send(&self, &mut outboxes, interval);
+            if interval.is_zero() {
+                tokio::time::sleep(INTERVAL_MIN).await;
+            }
+            let wait = if is_active { INTERVAL - INTERVAL_MIN } else { until_tick(UNUSED_INTERVAL) };
+            let is_due = tokio::time::timeout(wait, memory.report_due.notified()).await.is_ok();
+            interval = if is_due || is_active || memory.is_active() { Duration::ZERO } else { IDLE_INTERVAL };
         }
     }
 
-    /// The answer is empty. It only tells the sender that it may send more.
+    /// Without an appendix the answer is empty, and only tells the sender that it may send more.
     pub(in crate::replication) async fn hear_memory(&self, body: &[u8]) -> Vec<u8> {
-        let Ok(Message { from, report, hints }) = postcard::from_bytes(body) else { return Vec::new() };
-        self.replicas.accounts().hear(from, report);
+        let Ok((Message { from, report, hints }, rest)) = postcard::take_from_bytes(body) else { return Vec::new() };
+        let (memory, appendix) = (self.replicas.accounts(), postcard::from_bytes::<Appendix>(rest).ok());
+        let offer = appendix.as_ref().map(|appendix| memory.offer(from, &appendix.applications));
+        match appendix {
+            Some(appendix) => memory.hear_under(from, report, appendix.maxmemory_bytes),
+            None => memory.hear(from, report),
+        }
         for (group, hints) in hints {
             let Some(group) = self.replicas.group(group) else { continue };
             for some in hints.chunks(HINTS_AT_ONCE) {
@@ -85,12 +108,12 @@ impl Reports {
                 tokio::task::yield_now().await;
             }
         }
-        Vec::new()
+        offer.map_or_else(Vec::new, |offer| postcard::to_stdvec(&offer).expect("numbers encode"))
     }
 }
 
 /// Measures how cold the keys of the led groups are, if that may soon decide which group evicts.
-fn probe(reports: &Reports, pickers: &mut BTreeMap<GroupId, Picker>) {
+fn probe(reports: &Reports, pickers: &mut SortedMap<GroupId, Picker>) {
     let memory = reports.replicas.accounts();
     let is_needed = memory.limit_bytes() > 0 && reports.replicas.topology().groups().len() > 1;
     pickers.retain(|group, _| reports.replicas.group(*group).is_some());
@@ -104,30 +127,55 @@ fn probe(reports: &Reports, pickers: &mut BTreeMap<GroupId, Picker>) {
     }
 }
 
-fn send(reports: &Arc<Reports>, outboxes: &mut BTreeMap<NodeId, Outbox>) {
-    let (topology, from, report) =
-        (reports.replicas.topology(), reports.replicas.node(), reports.replicas.accounts().report());
+/// A peer that shares a group gets a report if its last is `interval` old.
+fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interval: Duration) {
+    let (topology, from, memory) = (reports.replicas.topology(), reports.replicas.node(), reports.replicas.accounts());
+    let (report, (tally, appendix)) = (memory.report(), begin_round(reports, &topology));
     let groups = reports.replicas.groups();
     let hints: Vec<_> = groups.iter().map(|group| (group.id(), group.keyspace().take_hints())).collect();
     outboxes.retain(|peer, _| topology.node(*peer).is_some());
-    for peer in topology.nodes().keys().copied() {
-        if peer == from || !reports.peers.transport().carries(peer, OpCode::EVICT.level()) {
+    for peer in topology.nodes().keys().copied().filter(|peer| *peer != from) {
+        let carries = |level| reports.peers.transport().carries(peer, level);
+        if !memory.may_evict() || !carries(OpCode::EVICT.level()) {
+            memory.credit.hear(peer, tally, None);
             continue;
         }
         let outbox = outboxes.entry(peer).or_default();
         while outbox.unanswered.try_join_next().is_some() {}
         let hints = hints_for(peer, &topology, &hints);
-        let is_due = !hints.is_empty() || outbox.sent.is_none_or(|sent| sent.elapsed() >= STRANGER_INTERVAL);
+        let interval = if hints.is_empty() { IDLE_INTERVAL } else { interval };
+        let is_due = outbox.sent.is_none_or(|sent| sent.elapsed() >= interval) || memory.credit.has_news_for(peer);
         if !is_due || outbox.unanswered.len() >= UNANSWERED_MAX {
             continue;
         }
-        let body = postcard::to_stdvec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
+        let mut body = postcard::to_stdvec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
+        if carries(CREDIT_LEVEL) {
+            body.extend(&appendix);
+        }
         let reports = reports.clone();
         outbox.sent = Some(Instant::now());
-        outbox
-            .unanswered
-            .spawn(async move { drop(reports.peers.ask(peer, Ask::MemoryReport, &body, ANSWER_WAIT_MAX).await) });
+        memory.credit.note_sent(peer);
+        outbox.unanswered.start(async move {
+            if let Ok(answer) = reports.peers.ask(peer, Ask::MemoryReport, &body, ANSWER_WAIT_MAX).await {
+                reports.replicas.accounts().credit.hear(peer, tally, postcard::from_bytes::<Offer>(&answer).ok());
+            }
+        });
     }
+}
+
+/// Returns the tally that the answers will refer to, and the encoded appendix.
+fn begin_round(reports: &Reports, topology: &Topology) -> (Tally, Vec<u8>) {
+    let (memory, groups) = (reports.replicas.accounts(), reports.replicas.groups());
+    let mut holders: SortedMap<_, _> = groups.iter().map(|group| (group.id(), Vec::new())).collect();
+    for peer in topology.nodes().keys().filter(|peer| **peer != reports.replicas.node()) {
+        topology.replicas_on(*peer).for_each(|(group, _)| holders.entry(group).and_modify(|peers| peers.push(*peer)));
+    }
+    let tally = memory.credit.begin_reports(holders, memory.used_bytes());
+    let led = groups.iter().filter(|group| group.leads());
+    let applications =
+        led.map(|group| (group.id(), memory.credit.application(group.id(), group.applied_index()))).collect();
+    let appendix = Appendix { maxmemory_bytes: memory.maxmemory_bytes(), applications };
+    (tally, postcard::to_stdvec(&appendix).expect("numbers encode"))
 }
 
 /// One list, which may be empty, for each group that both nodes hold.

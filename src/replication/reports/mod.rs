@@ -2,18 +2,19 @@
 //!
 //! | for | files |
 //! |---|---|
-//! | operators | `status`, `led_groups`, `stalls` |
+//! | operators | `status`, `led_groups`, `stalls`, `splits` |
 //! | the scheduler | `led_groups`, `slot_loads` |
-//! | eviction, and the admission of writes | `memory_reports`, `headroom_polls` |
+//! | eviction, and the admission of writes | `memory_reports` |
 
 mod handle;
-mod headroom_polls;
 mod led_groups;
 mod memory_reports;
 mod slot_loads;
+mod splits;
 mod stalls;
 mod status;
 
 pub(super) use handle::Reports;
 pub use led_groups::LedGroup;
 pub use slot_loads::SlotLoad;
+pub(super) use splits::Unity;

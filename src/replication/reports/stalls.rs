@@ -4,13 +4,13 @@
 //! heartbeats, as a node with a hung disk does. A stall triggers no action: `kvorum cluster status` shows it, and a
 //! group that applies nothing fails its leader's readiness check.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{GroupId, ReplicaId};
+use crate::collections::SortedMap;
 use crate::raft::{Acks, MembershipStatus};
 use crate::replication::reports::handle::Reports;
 
@@ -31,10 +31,10 @@ pub(crate) struct Stall {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupProgress {
     /// How long each member's stored log has stood still.
-    stored: BTreeMap<ReplicaId, Standstill>,
+    stored: SortedMap<ReplicaId, Standstill>,
     /// How long the leader's applied index has stood still.
     applied: Standstill,
-    pub stalls: BTreeMap<ReplicaId, Stall>,
+    pub stalls: SortedMap<ReplicaId, Stall>,
 }
 
 /// For how long a log index has been behind without advancing.
@@ -77,7 +77,7 @@ impl Reports {
         let unknown = GroupProgress::default();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            let (known, mut all) = (self.progress.load_full(), BTreeMap::new());
+            let (known, mut all) = (self.progress.load_full(), SortedMap::new());
             let before = |group: GroupId| known.get(&group).unwrap_or(&unknown);
             for group in self.replicas.led_groups() {
                 let (before, status) = (before(group.id()), group.membership());
@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn only_a_replica_that_is_behind_and_stores_nothing_is_stalled() {
         let [idle, slow, hung, receiving] = [1, 2, 3, 4].map(ReplicaId);
-        let members: BTreeMap<_, _> = [idle, slow, hung, receiving].map(|replica| (replica, fixture_node(1))).into();
+        let members: std::collections::BTreeMap<_, _> =
+            [idle, slow, hung, receiving].map(|replica| (replica, fixture_node(1))).into();
         let acks = Arc::new(Acks::default());
         let _snapshot = acks.hold(receiving, 50);
         let mut progress = GroupProgress::default();

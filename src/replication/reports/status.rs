@@ -7,10 +7,11 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::{
-    ClusterStatus, DiskSpace, GroupCountStatus, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress, MoveState,
-    MoveStatus, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, ProxyInfo, ProxyStatus, ReplicaId, ReplicaStatus,
-    Topology,
+    ClusterStatus, DiskSpace, Fullness, GroupCountStatus, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress,
+    MoveState, MoveStatus, NodeCondition, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, ProxyInfo, ProxyStatus,
+    ReplicaId, ReplicaStatus, Topology,
 };
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft::{Ask, MembershipStatus};
 use crate::replication::reports::handle::Reports;
 use crate::replication::reports::led_groups::{ANSWER_WAIT_MAX, LedGroup};
@@ -20,14 +21,16 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history) = tokio::join!(
+        let (led, memory, history, conditions) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
-            self.ask_all_nodes(Ask::History, own_history)
+            self.ask_all_nodes(Ask::History, own_history),
+            self.ask_all_nodes(Ask::Condition, self.own_condition())
         );
-        let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect();
-        let all =
-            |info: &GroupInfo| info.replicas.iter().chain(&info.departing).map(|(id, node)| (*id, *node)).collect();
+        let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect_tree();
+        let all = |info: &GroupInfo| {
+            info.replicas.iter().chain(&info.departing).map(|(id, node)| (*id, *node)).collect_tree()
+        };
         let groups = topology.groups().iter().map(|(group, info)| (*group, all(info)));
         let groups = std::iter::once((GroupId::META, meta)).chain(groups);
         let groups = groups.map(|(group, replicas)| {
@@ -41,6 +44,7 @@ impl Reports {
             nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory, &history),
             proxies: self.proxy_statuses(),
             following: self.settings.follow_status().await,
+            conditions: conditions.into_values().collect(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
             held_slots: topology.held_count(),
@@ -59,12 +63,32 @@ impl Reports {
         }
     }
 
-    pub(in crate::replication) async fn memory_everywhere(&self) -> BTreeMap<NodeId, NodeMemory> {
-        self.ask_all_nodes(Ask::Memory, self.replicas.memory()).await
+    pub(in crate::replication) async fn memory_everywhere(&self) -> SortedMap<NodeId, NodeMemory> {
+        self.ask_all_nodes(Ask::Memory, self.own_memory()).await
+    }
+
+    /// This node's data, and the lower of its two bounds.
+    pub(in crate::replication) fn own_memory(&self) -> NodeMemory {
+        let (memory, ledger) = (self.replicas.memory(), self.replicas.ledger());
+        let capacity_bytes = ledger.is_limited().then(|| ledger.balance().capacity_bytes);
+        let bounds = capacity_bytes.into_iter().chain((memory.max_bytes > 0).then_some(memory.max_bytes));
+        NodeMemory { max_bytes: bounds.min().unwrap_or(0), ..memory }
+    }
+
+    pub(in crate::replication) fn own_condition(&self) -> NodeCondition {
+        let (accounts, groups) = (self.replicas.accounts(), self.replicas.groups());
+        NodeCondition {
+            node: self.replicas.node().to_string(),
+            disk_free_bytes: self.replicas.space().free_bytes(),
+            fullness: Fullness::of(NodeMemory { used_bytes: accounts.kept_bytes(), ..self.own_memory() }),
+            needed_limit_bytes: accounts.catch_up.needed_limit().map(|(_, bytes)| bytes),
+            has_suspended_index: groups.iter().flat_map(|group| group.index_figures()).any(|index| index.is_suspended),
+            split_from: self.split_from().map(|address| address.to_string()),
+        }
     }
 
     /// This node's answer, and that of each peer that answers in time.
-    async fn ask_all_nodes<T: DeserializeOwned>(&self, kind: Ask, own: T) -> BTreeMap<NodeId, T> {
+    pub(super) async fn ask_all_nodes<T: DeserializeOwned>(&self, kind: Ask, own: T) -> SortedMap<NodeId, T> {
         let ask = async |node: NodeId| {
             let answer = self.peers.ask(node, kind, &[], ANSWER_WAIT_MAX).await.ok()?;
             Some((node, postcard::from_bytes(&answer).ok()?))
@@ -82,11 +106,11 @@ impl Reports {
         &self,
         topology: &Topology,
         meta: Option<&LedGroup>,
-        memory: &BTreeMap<NodeId, NodeMemory>,
-        history: &BTreeMap<NodeId, Option<u64>>,
+        memory: &SortedMap<NodeId, NodeMemory>,
+        history: &SortedMap<NodeId, Option<u64>>,
     ) -> Vec<NodeStatus> {
         let connected: BTreeSet<NodeId> =
-            self.peers.states().iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect();
+            self.peers.states().iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect_tree();
         let joins = |node: NodeId| {
             let replica = topology.meta_replica_on(node);
             meta.is_some_and(|meta| replica.is_some_and(|replica| !meta.members.contains(&replica)))

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::{GroupId, NodeId};
-use crate::raft::{Late, Leaderships};
+use crate::collections::CollectTree;
+use crate::group::{Late, Leaderships};
 use crate::replication::routes::handle::Routes;
 
 impl Routes {
@@ -24,7 +25,7 @@ impl Routes {
         let known = self.leaving.load();
         if known.contains(&node) != is_leaving {
             let others = known.iter().copied().filter(|other| *other != node);
-            self.leaving.store(Arc::new(others.chain(is_leaving.then_some(node)).collect()));
+            self.leaving.store(Arc::new(others.chain(is_leaving.then_some(node)).collect_tree()));
         }
     }
 
@@ -43,7 +44,12 @@ impl Routes {
 
     /// The groups whose replica on this node is late, that is, still applying its log.
     pub(in crate::replication) fn late_here(&self) -> BTreeSet<GroupId> {
-        self.late.load().iter().filter(|(node, _)| *node == self.replicas.node()).map(|(_, group)| *group).collect()
+        self.late
+            .load()
+            .iter()
+            .filter(|(node, _)| *node == self.replicas.node())
+            .map(|(_, group)| *group)
+            .collect_tree()
     }
 
     /// Records which replicas on `node` are late. Returns true if that changed anything.
@@ -52,7 +58,7 @@ impl Routes {
         let changed = !known.iter().filter(|(other, _)| *other == node).map(|(_, group)| group).eq(&late);
         if changed {
             let others = known.iter().filter(|(other, _)| *other != node).copied();
-            self.late.store(Arc::new(others.chain(late.into_iter().map(|group| (node, group))).collect()));
+            self.late.store(Arc::new(others.chain(late.into_iter().map(|group| (node, group))).collect_tree()));
         }
         changed
     }

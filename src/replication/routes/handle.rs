@@ -2,7 +2,7 @@
 //!
 //! Only the coordinator, or a proxy's router, makes changes. Other tasks read atomically swapped values and never wait.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::{self, GroupId, Hints, NodeId, RouteTable, Topology};
-use crate::raft::{Group, Held, Late, Leaderships, ReplicaSeed};
+use crate::collections::SortedMap;
+use crate::group::{Group, Held, Late, Leaderships, ReplicaSeed};
 use crate::replication::replicas::{Replicas, all_groups};
 use crate::replication::routes::slot_requests::SlotRequests;
 use crate::slot::{KeySlot, Slot};
@@ -47,7 +48,7 @@ pub(crate) struct Routes {
     hints: ArcSwap<Hints>,
     table: ArcSwap<RouteTable>,
     /// Groups without a leader, and since when; see `Coordinator::leaderless_now`.
-    leaderless: ArcSwap<BTreeMap<GroupId, Instant>>,
+    leaderless: ArcSwap<SortedMap<GroupId, Instant>>,
     /// Peers whose connection was lost recently.
     lost: ArcSwap<BTreeSet<NodeId>>,
     /// Peers that have said that they are about to stop.
@@ -194,7 +195,7 @@ impl Routes {
     }
 
     /// The groups without a leader, and since when.
-    pub(in crate::replication) fn leaderless(&self) -> Arc<BTreeMap<GroupId, Instant>> {
+    pub(in crate::replication) fn leaderless(&self) -> Arc<SortedMap<GroupId, Instant>> {
         self.leaderless.load_full()
     }
 

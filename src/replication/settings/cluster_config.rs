@@ -176,7 +176,7 @@ impl ClusterSettings {
         // § A leader without a quorum would keep the change in its log and might commit it later. So a no-op entry goes
         // first, and in the usual failure it is certain that nothing changed.
         let probe = self.config_change(ConfigSource::Founding, ConfigValues::new());
-        self.meta.propose_anywhere(&MetaOp::Configure(probe)).await.map_err(|reason| Failure::Later(reason.into()))?;
+        self.meta.propose_anywhere(&MetaOp::Configure(probe)).await.map_err(|reason| Failure(reason.into()))?;
         // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
         wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().config().is_some()).await;
         Ok(())
@@ -213,7 +213,7 @@ impl ClusterSettings {
                 break outcome;
             }
             if Instant::now() > deadline {
-                return Err(Failure::Unknown("it is logged, but has not reached this node".to_owned()));
+                return Err(Failure("it is logged, but has not reached this node".to_owned()));
             }
             // This node's replica of the meta group may be behind.
             if let Some(leader) = self.routes.hints().leader(GroupId::META) {

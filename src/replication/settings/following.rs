@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use crate::cluster::FollowStatus;
 use crate::command::OpCode;
-use crate::raft::{Ask, FollowFence, FollowOp, FollowSource, Group};
+use crate::group::{FollowFence, FollowOp, FollowSource, Group};
+use crate::raft::Ask;
 use crate::replication::failure::Failure;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::routes::Route;
@@ -82,7 +83,7 @@ impl ClusterSettings {
             Some(group) => group.lacks_snapshot(),
             None => self.follow_status().await.is_some_and(|status| status.replication_id.is_empty()),
         };
-        if lacks_snapshot { Err(Failure::Later(AWAITS_SOURCE.to_owned())) } else { Ok(()) }
+        if lacks_snapshot { Err(Failure(AWAITS_SOURCE.to_owned())) } else { Ok(()) }
     }
 
     pub fn follow_status_here(&self) -> Option<FollowStatus> {

@@ -69,6 +69,11 @@ impl<'a> Meter<'a> {
         Self { bridge, heap_bytes, units: 0 }
     }
 
+    /// Stops the run once an unfinished result is too large for its heap.
+    pub fn check_output(&self, output: &Output) -> mlua::Result<()> {
+        self.bridge.check_buffer(output.0.len())
+    }
+
     pub fn count_value(&mut self) -> mlua::Result<()> {
         self.count(1)
     }

@@ -68,6 +68,7 @@ fn pack(call: &mut Call<'_>) -> Result<(), LibraryError> {
     let mut position = 2;
     while let Some(field) = format.next_field()? {
         call.meter.count_value()?;
+        call.meter.check_output(&output)?;
         match field {
             Field::Number(kind, size) => {
                 output.push(&[0; INTEGER_BYTES_MAX][..format.padding(output.bytes().len(), size)])?;

@@ -77,7 +77,7 @@ fn eviction_takes_the_least_recently_used_script_that_only_eval_sent() {
 fn a_cache_full_of_loaded_scripts_refuses_script_load_but_not_eval() {
     let mut cache = Cache::default();
     let large = Arc::new(Script::new(&vec![b' '; SOURCE_BYTES_MAX], [b'0'; 40]).unwrap());
-    let mut insert = |name, origin| cache.insert([name; 40], Arc::clone(&large), origin).map(drop);
+    let mut insert = |name, origin| cache.insert([name; 40], Arc::clone(&large), origin, CACHE_BYTES_MAX).map(drop);
     let fitting = (CACHE_BYTES_MAX / SOURCE_BYTES_MAX - 1) as u8;
     insert(255, Origin::Eval).unwrap();
     (0..fitting).for_each(|name| insert(name, Origin::ScriptLoad).unwrap());

@@ -105,6 +105,7 @@ fn the_guarded_functions_still_do_their_work() {
         ("return {unpack({1, 2, 3}, 2), unpack({1, 2, 3}, '1', 2)}", "*3 :2 :1 :2"),
         ("return table.foreachi({5, 6}, function(i, v) if i == 2 then return v end end)", ":6"),
         ("return table.foreach({a = 1}, function(k) return k end)", "$1 a"),
+        ("local s = ('ab'):rep('5000.9') return #s .. s:sub(-3)", "$8 10000bab"),
         ("return table.concat({1, 2, 3}, ',', 2) .. ('aB'):upper():reverse():rep(2):lower()", "$7 2,3baba"),
         ("return (('a'):gsub('a', function() return redis.call('echo', 'b') end))", "$1 b"),
         ("string.gsub('a', 'a', function() error({err = 'MY x'}) end)", "-MY x @1"),

@@ -10,8 +10,10 @@ use super::error::AggregateError;
 use super::limits::{Meter, PROPERTIES};
 use super::table::Record;
 use super::value::{Value, parse_number};
+use crate::collections::CollectTree;
 use crate::search::error::echo;
 use crate::search::field::FieldKind;
+use crate::search::tokens::fold_case;
 use crate::search::{Definition, KeyType, Row, SearchError};
 
 const KEY: &[u8] = b"__key";
@@ -23,6 +25,8 @@ pub(super) struct Columns {
     sources: Vec<Source>,
     /// The name and the column of each property, in the order of the reply.
     pub properties: Vec<(Bytes, usize)>,
+    /// Whether `LOAD *` has been read.
+    pub loads_all: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -40,6 +44,7 @@ enum Source {
 #[derive(Debug, Clone, Copy)]
 enum Reading {
     Text,
+    LowerCase,
     Number,
     /// A number of single precision, which its twelve digits identify.
     Distance,
@@ -51,10 +56,15 @@ impl Columns {
         self.properties.iter().find(|(known, _)| known == name).map(|(_, column)| *column)
     }
 
-    /// Finds a property of the documents. A field of the schema is loaded when it is first named.
+    /// Finds a property of the documents. A field of the schema is loaded when it is first named. As in Redis, it then
+    /// has the form that it is sorted in, while `LOAD` gives it as it was written.
     pub fn find_or_load(&mut self, definition: &Definition, name: &[u8]) -> Result<usize, SearchError> {
+        let is_folded = definition.field(name).is_some_and(|(_, field)| {
+            field.sorts_in_lower_case(definition.key_type) && !(self.loads_all && field.identifier == name)
+        });
         match self.find(name) {
             Some(column) => Ok(column),
+            None if is_folded => self.add(name, Source::Loaded(Bytes::copy_from_slice(name), Reading::LowerCase)),
             None if name == KEY || definition.field(name).is_some() => self.load(definition, name, name),
             None => self.add(name, Source::Supplied(Bytes::copy_from_slice(name), Reading::Text)),
         }
@@ -82,7 +92,7 @@ impl Columns {
             Source::Loaded(field, _) => Some((field.clone(), field.clone())),
             Source::Key | Source::Score | Source::Supplied(..) | Source::Computed => None,
         });
-        loaded.collect::<BTreeMap<_, _>>().into_iter().collect()
+        loaded.collect_tree::<BTreeMap<_, _>>().into_iter().collect()
     }
 
     /// Adds the score of `ADDSCORES`, which stages may have named already.
@@ -108,7 +118,7 @@ impl Columns {
     pub fn records(&self, rows: Vec<Row>, meter: &mut Meter<'_>) -> Result<Vec<Record>, SearchError> {
         // The names that are not among a record's other fields, with the columns that they fill.
         let mut readers: BTreeMap<&[u8], Vec<(usize, Reading)>> =
-            self.properties.iter().map(|(name, _)| (&name[..], Vec::new())).collect();
+            self.properties.iter().map(|(name, _)| (&name[..], Vec::new())).collect_tree();
         for (column, source) in self.sources.iter().enumerate() {
             if let Source::Loaded(field, reading) | Source::Supplied(field, reading) = source {
                 readers.entry(field).or_default().push((column, *reading));
@@ -132,6 +142,9 @@ impl Columns {
                 for (column, reading) in columns {
                     // A distance comes first, and hides a document's field of the same name.
                     if matches!(record.cells[*column], Value::Missing) {
+                        if matches!(reading, Reading::LowerCase) {
+                            meter.allocate(text.len())?;
+                        }
                         meter.step(text.len())?;
                         record.cells[*column] = reading.value(text.clone());
                     }
@@ -175,6 +188,7 @@ impl Reading {
     fn value(self, text: Bytes) -> Value {
         let number = match self {
             Self::Text => None,
+            Self::LowerCase => return Value::Text(fold_case(&text).into_owned().into()),
             Self::Number => parse_number(&text).map(Value::Number),
             Self::Distance => parse_number(&text).map(|number| Value::Number((number as f32).into())),
             Self::UntypedJson => serde_json::from_slice(&text).ok().map(|number| Value::Numeral(number, text.clone())),

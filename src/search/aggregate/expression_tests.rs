@@ -23,7 +23,8 @@ fn evaluate(text: &str, is_over: &dyn Fn() -> bool) -> Result<Value, SearchError
     let mut resolve =
         |name: &[u8]| row.iter().position(|cell| cell.0.as_bytes() == name).ok_or(SearchError::NoSuchField);
     let expression = Expression::parse(text.as_bytes(), &mut resolve)?;
-    expression.evaluate(&row.map(|cell| cell.1), &mut Meter::new(&Budget { is_over }))
+    expression
+        .evaluate(&row.map(|cell| cell.1), &mut Meter::new(&Budget { is_over, memory: &crate::search::Unlimited }))
 }
 
 fn check(table: &[(&str, &str)]) {

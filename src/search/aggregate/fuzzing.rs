@@ -33,7 +33,7 @@ fn outcome(text: &[u8]) -> Result<Value, SearchError> {
     let expression = Expression::parse(text, &mut |name| Ok(usize::from(name[0].wrapping_sub(b'a')) % cells.len()))?;
     let checks = Cell::new(0);
     let is_over = || checks.replace(checks.get() + 1) >= CLOCK_CHECKS_MAX;
-    expression.evaluate(&cells, &mut Meter::new(&Budget { is_over: &is_over }))
+    expression.evaluate(&cells, &mut Meter::new(&Budget { is_over: &is_over, memory: &crate::search::Unlimited }))
 }
 
 #[test]

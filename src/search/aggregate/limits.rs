@@ -49,6 +49,7 @@ impl<'a> Meter<'a> {
     pub fn allocate(&mut self, bytes: usize) -> Result<(), SearchError> {
         self.made_bytes = self.made_bytes.saturating_add(bytes);
         MADE_BYTES.check(self.made_bytes)?;
+        self.time.budget.memory.spend(bytes)?;
         self.step(bytes)
     }
 }

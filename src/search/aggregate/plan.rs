@@ -34,17 +34,7 @@ impl Aggregation {
     /// Reads the words after `FT.AGGREGATE name`.
     pub(crate) fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
         let mut arguments = Arguments(words);
-        let options = RowOptions {
-            query: arguments.value("FT.AGGREGATE")?,
-            params: Vec::new(),
-            dialect: None,
-            is_verbatim: false,
-            scorer: None,
-            timeout_ms: None,
-            with_scores: false,
-            loads: Vec::new(),
-            loads_all: false,
-        };
+        let options = RowOptions { query: arguments.value("FT.AGGREGATE")?, ..RowOptions::default() };
         let mut planner = Planner {
             definition,
             arguments,
@@ -67,17 +57,9 @@ impl Aggregation {
 impl Planner<'_, '_> {
     fn read_clause(&mut self, word: &[u8]) -> Result<(), SearchError> {
         match keyword(word).as_str() {
-            "VERBATIM" => self.options.is_verbatim = true,
             "ADDSCORES" => self.options.with_scores = true,
             "SCORER" => self.options.scorer = Some(self.arguments.value("SCORER")?),
-            "DIALECT" => self.options.dialect = Some(self.arguments.number("DIALECT")?),
             "TIMEOUT" => self.options.timeout_ms = Some(self.arguments.number("TIMEOUT")?),
-            "PARAMS" => {
-                let (pairs, []) = self.arguments.counted("PARAMS")?.as_chunks() else {
-                    return Err(bad("PARAMS", "pairs of a name and a value"));
-                };
-                self.options.params.extend(pairs.iter().map(|&[name, value]| (name, value)));
-            }
             "WITHCURSOR" => self.read_cursor()?,
             "LOAD" => self.read_load()?,
             "GROUPBY" => self.read_grouping()?,
@@ -99,10 +81,10 @@ impl Planner<'_, '_> {
                 let expression = self.expression(text)?;
                 self.stages.push(Stage::Filter(expression));
             }
-            "WITHSCHEMA" | "FORMAT" | "SLOP" | "INORDER" | "LANGUAGE" => {
+            "WITHSCHEMA" | "WITHSORTKEYS" | "WITHSCORES" | "NOCONTENT" | "INKEYS" => {
                 return Err(SearchError::Unsupported(format!("{} in FT.AGGREGATE", keyword(word))));
             }
-            _ => return Err(SearchError::UnknownArgument(echo(word))),
+            _ => self.options.parsing.read(word, &mut self.arguments)?,
         }
         Ok(())
     }
@@ -130,7 +112,7 @@ impl Planner<'_, '_> {
             return Err(AggregateError::LoadAfterGroup.into());
         }
         if self.arguments.accept("*") {
-            self.options.loads_all = true;
+            self.documents.loads_all = true;
             return Ok(());
         }
         let mut fields = Arguments(self.arguments.counted("LOAD")?);
@@ -228,7 +210,7 @@ impl Planner<'_, '_> {
         if options.with_scores {
             documents.supply_score()?;
         }
-        options.loads = documents.loads();
+        (options.loads, options.loads_all) = (documents.loads(), documents.loads_all);
         let has_any_field = options.loads_all && definition.key_type == KeyType::Hash;
         let mut request = Request::for_rows(definition, options)?;
         // The groups need not send the rows that a leading LIMIT drops.

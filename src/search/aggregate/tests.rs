@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::aggregation::CursorOptions;
 use super::{Aggregation, Table};
 use crate::protocol::{Protocol, Reply};
-use crate::search::{Budget, Content, Definition, FieldValue, Index, Part, Prepared, Row, SearchError};
+use crate::search::{
+    Allowance, Budget, Content, Definition, FieldValue, Index, Part, Prepared, Row, SearchError, Shortage,
+};
 use crate::slot::{Slot, SlotSet};
 
 const SCHEMA: &str = "shop SCHEMA name TEXT kind TAG cost AS price NUMERIC \
@@ -20,17 +22,17 @@ const HASHES: [(&str, &str); 5] = [
     ("d", "name=date kind=fruit cost=3 v=H"),
     ("e", "name=egg"),
 ];
-const UNLIMITED: Budget<'static> = Budget { is_over: &|| false };
+const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::search::Unlimited };
 
 struct Hash(&'static str);
 
 impl Content for Hash {
     fn value(&self, identifier: &[u8]) -> Option<FieldValue> {
-        self.shown(identifier).map(FieldValue::Bytes)
+        self.shown(identifier, UNLIMITED.memory).unwrap().map(FieldValue::Bytes)
     }
 
-    fn shown(&self, identifier: &[u8]) -> Option<Bytes> {
-        self.all().into_iter().find(|(name, _)| name == identifier).map(|(_, value)| value)
+    fn shown(&self, identifier: &[u8], _: &dyn Allowance) -> Result<Option<Bytes>, Shortage> {
+        Ok(self.all().into_iter().find(|(name, _)| name == identifier).map(|(_, value)| value))
     }
 
     fn all(&self) -> Vec<(Bytes, Bytes)> {
@@ -179,11 +181,12 @@ fn reducers_compute_one_value_for_each_group() {
 #[test]
 fn malformed_and_unsupported_clauses_are_refused() {
     check(&[
-        ("* NOCONTENT", "Unknown argument `NOCONTENT`"),
+        ("* NONSENSE", "Unknown argument `NONSENSE`"),
+        ("* NOCONTENT", "NOCONTENT in FT.AGGREGATE is not supported"),
         ("* WITHSCHEMA", "WITHSCHEMA in FT.AGGREGATE is not supported"),
         ("* LOAD 2 name", "Bad arguments for LOAD: Expected an argument, but none provided"),
         ("* LIMIT 0 -1", "Bad arguments for LIMIT: Could not convert argument to expected type"),
-        ("* PARAMS 1 a", "Bad arguments for PARAMS: expected pairs of a name and a value"),
+        ("* PARAMS 1 a", "Bad arguments for PARAMS: Expected pairs of name and value"),
         ("* SORTBY 1 price", "Bad arguments for SORTBY: expected @property, ASC or DESC"),
         ("* SORTBY 0", "Bad arguments for SORTBY: expected a property"),
         (
@@ -221,7 +224,8 @@ fn stages_properties_groups_and_time_are_bounded() {
         (&format!("* {lists} GROUPBY 2 @x @y"), "Limit exceeded: at most 1000000 groups in GROUPBY"),
     ]);
     let part = Part { total: 5000, best_score: 0.0, rows: vec![Row::default(); 5000] };
-    let outcome = parse(SCHEMA, "*").unwrap().run(part, &Budget { is_over: &|| true });
+    let outcome =
+        parse(SCHEMA, "*").unwrap().run(part, &Budget { is_over: &|| true, memory: &crate::search::Unlimited });
     assert_eq!(outcome.unwrap_err(), SearchError::Timeout);
 }
 

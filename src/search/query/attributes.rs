@@ -24,7 +24,7 @@ impl<'a> Parser<'a> {
             let name = self.scanner.name()?;
             self.scanner.expect(":")?;
             let value = self.scanner.until(b";}").trim_ascii();
-            attributes.push((name, self.resolve(value)?));
+            attributes.push((name, self.value(value)?));
             self.scanner.accept(";");
         }
         Ok(attributes)
@@ -46,13 +46,13 @@ impl<'a> Parser<'a> {
                 ("SLOP", node) => {
                     let slop = parse::<i32>(value).filter(|slop| *slop >= -1).ok_or_else(|| invalid("slop"))?;
                     if let Node::And(_, proximity) = node {
-                        proximity.slop = u32::try_from(slop).ok();
+                        proximity.slop = u32::try_from(slop).ok().or(self.options.proximity.slop);
                     }
                 }
                 ("INORDER", node) => {
                     let is_in_order = parse_truth(value).ok_or_else(|| invalid("inorder"))?;
                     if let Node::And(_, proximity) = node {
-                        proximity.is_in_order = is_in_order;
+                        proximity.is_in_order = is_in_order || self.options.proximity.is_in_order;
                     }
                 }
                 ("PHONETIC", _) if parse_truth(value) == Some(false) => {}
@@ -78,6 +78,9 @@ impl VectorClause {
             "EF_RUNTIME" => self.ef_runtime = Some(count("EF_RUNTIME")?),
             // The graph walk skips what the filter excludes, so there are no batches to size.
             "BATCH_SIZE" => _ = count("BATCH_SIZE")?,
+            // Neighbours are ranked by distance, and every group finds all k of them.
+            "WEIGHT" => _ = parse_number(value).ok_or_else(|| invalid("weight"))?,
+            "SHARD_K_RATIO" => _ = parse_number(value).ok_or_else(|| invalid("SHARD_K_RATIO"))?,
             "HYBRID_POLICY" if value.eq_ignore_ascii_case(b"BATCHES") => self.is_exact = false,
             "HYBRID_POLICY" if value.eq_ignore_ascii_case(b"ADHOC_BF") => self.is_exact = true,
             "HYBRID_POLICY" => return Err(invalid("HYBRID_POLICY")),

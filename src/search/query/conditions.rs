@@ -35,7 +35,7 @@ impl<'a> Parser<'a> {
             return Ok(None);
         };
         self.scanner.skip_blanks();
-        let word = self.scanner.until(b" \t\r\n()|=");
+        let word = self.scanner.until(b" \t\r\n()|=@~");
         let value = self.bound(word)?;
         let exclusive = [b"(", &value[..]].concat();
         let bounds: [&[u8]; 2] = match operator {
@@ -46,7 +46,7 @@ impl<'a> Parser<'a> {
             _ => [&value, &value],
         };
         let node = self.points(name, "NUMERIC", numeric_extent(bounds)?)?;
-        Ok(Some(if operator == "!=" { Node::Not(Box::new(node)) } else { node }))
+        Ok(Some(if operator == "!=" { node.negated() } else { node }))
     }
 
     /// The condition behind `@name:[`.
@@ -55,7 +55,7 @@ impl<'a> Parser<'a> {
         match self.bracketed_words()?[..] {
             [keyword, radius, blob] if keyword.eq_ignore_ascii_case(b"VECTOR_RANGE") => {
                 check_limit(self.ranges.len() + 1, VECTOR_RANGES_MAX, "vector ranges in a query")?;
-                let radius = self.resolve(radius)?;
+                let radius = self.value(radius)?;
                 let invalid = || SearchError::InvalidValue { name: "radius", value: echo(radius) };
                 let radius = parse_number(radius).filter(|radius| *radius >= 0.0).ok_or_else(invalid)? as f32;
                 let clause = self.vector_clause(name, blob)?;
@@ -71,8 +71,8 @@ impl<'a> Parser<'a> {
                 self.points(name, "NUMERIC", extent)
             }
             [longitude, latitude, radius, unit] => {
-                let words =
-                    [self.resolve(longitude)?, self.resolve(latitude)?, self.resolve(radius)?, self.resolve(unit)?];
+                let numbers = [self.bound(longitude)?, self.bound(latitude)?, self.bound(radius)?];
+                let words = [&numbers[0], &numbers[1], &numbers[2], self.value(unit)?];
                 let invalid =
                     SearchError::InvalidQuery("expected a longitude, a latitude, a radius and m, km, mi or ft");
                 self.points(name, "GEO", Extent::Circle(Circle::parse(words).ok_or(invalid)?))
@@ -91,16 +91,17 @@ impl<'a> Parser<'a> {
         else {
             return Err(start.error());
         };
-        let k = self.resolve(k)?;
+        let k = self.value(k)?;
         let k = parse(k).ok_or_else(|| SearchError::InvalidValue { name: "K", value: echo(k) })?;
         check_limit(k, ROWS_MAX, "neighbours in a KNN query")?;
-        if Scanner::new(field).name()? != field {
+        let name = Scanner::new(field, self.options.dialect);
+        if { name }.name()? != field {
             return Err(start.error());
         }
-        let mut clause = self.vector_clause(Scanner::new(field), blob)?;
+        let mut clause = self.vector_clause(name, blob)?;
         clause.distance_name = Some([b"__", &self.definition.fields[clause.field].name[..], b"_score"].concat().into());
         for &[name, value] in pairs {
-            clause.set_knn_attribute((name, self.resolve(value)?))?;
+            clause.set_knn_attribute((name, self.value(value)?))?;
         }
         if self.scanner.accept_all(&["=>", "{"]) {
             self.attributes()?.into_iter().try_for_each(|attribute| clause.set_knn_attribute(attribute))?;
@@ -125,21 +126,22 @@ impl<'a> Parser<'a> {
         Ok(self.field(name, field_type)?.map_or(Node::Nothing, |field| Node::Points { field, extent }))
     }
 
-    /// A bound with its parameter filled in. A parenthesis and a sign may precede the parameter.
+    /// A number with its parameter filled in and its signs combined, behind a `(` if it is an excluded bound.
     fn bound(&mut self, word: &'a [u8]) -> Result<Vec<u8>, SearchError> {
-        let (marks, rest) = word.split_at(word.iter().position(|&byte| byte == b'$').unwrap_or(0));
-        let value = self.resolve(rest)?;
-        Ok(match (marks.strip_suffix(b"-"), value.strip_prefix(b"-")) {
-            (Some(marks), Some(magnitude)) => [marks, magnitude].concat(),
-            _ => [marks, value].concat(),
-        })
+        let (outer, rest) = split_marks(word);
+        let (inner, magnitude) = split_marks(self.value(rest)?);
+        let count = |mark: u8| outer.iter().chain(inner).filter(|byte| **byte == mark).count();
+        Ok([&b"("[..count(b'(').min(1)], &b"-"[..count(b'-') % 2], magnitude].concat())
     }
 
     /// The words up to `]`, separated by blanks or commas.
     fn bracketed_words(&mut self) -> Result<Vec<&'a [u8]>, SearchError> {
         let mut words = Vec::new();
         while !self.scanner.accept("]") {
-            let word = self.scanner.until(b" \t\r\n,]");
+            let rest = self.scanner.rest();
+            let marks_length = split_marks(rest).0.len();
+            self.scanner.offset += marks_length;
+            let word = &rest[..marks_length + self.scanner.until(b" \t\r\n,(]").len()];
             if word.is_empty() || words.len() == BRACKETED_WORDS_MAX {
                 return Err(self.scanner.error());
             }
@@ -148,6 +150,11 @@ impl<'a> Parser<'a> {
         }
         Ok(words)
     }
+}
+
+/// Splits the parentheses, signs and spaces from the start of a number.
+fn split_marks(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().take_while(|byte| b"(+- ".contains(byte)).count())
 }
 
 /// The numbers from a lower to an upper bound. A `(` before a bound excludes it.

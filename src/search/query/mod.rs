@@ -1,13 +1,14 @@
 //! The query language. A query is parsed against the schema, so its tree has positions of fields, normalized terms,
 //! decoded vectors and no parameters.
 //!
-//! The dialects differ in precedence, and in that dialect 1 has no vectors and ignores unknown fields:
+//! The dialects differ in precedence and quotes, and in that dialect 1 has no vectors and ignores unknown fields:
 //!
 //! | Query | Dialect 1 | Dialect 2 |
 //! |---|---|---|
 //! | `a b \| c (d)` | `((a b) \| c) d` | `(a b) \| (c d)` |
 //! | `-a b` | `-(a b)` | `(-a) b` |
 //! | `@f:a b` | `@f:(a b)` | `(@f:a) b` |
+//! | `'a b'` | `a b` | `"a b"` |
 
 mod attributes;
 mod conditions;
@@ -17,4 +18,4 @@ mod terms;
 mod tree;
 
 pub(super) use conditions::numeric_extent;
-pub(super) use tree::{Dialect, Knn, Node, Proximity, Query, QueryOptions, VectorClause};
+pub(super) use tree::{Knn, Node, Proximity, Query, QueryOptions, VectorClause};

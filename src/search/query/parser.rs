@@ -39,7 +39,7 @@ impl Query {
                 && options.in_fields.as_ref().is_none_or(|names| names.contains(&&field.name[..]))
         };
         let scope = (0..definition.fields.len()).filter(is_searched).collect();
-        let (scanner, ranges) = (Scanner::new(text), Vec::new());
+        let (scanner, ranges) = (Scanner::new(text, options.dialect), Vec::new());
         let mut parser = Parser {
             definition,
             options,
@@ -57,7 +57,9 @@ impl Query {
         if parser.scanner.peek().is_some() {
             return Err(parser.scanner.error());
         }
-        let query = Self { filter: filter.unwrap_or(Node::Nothing), ranges: parser.ranges, knn };
+        // Stop words alone find nothing, but they do not narrow a search for neighbours.
+        let filter = filter.unwrap_or(if knn.is_some() { Node::All } else { Node::Nothing });
+        let query = Self { filter, ranges: parser.ranges, knn };
         for (position, clause) in query.vector_clauses().enumerate() {
             let Some(name) = &clause.distance_name else { continue };
             if definition.field(name).is_some() {
@@ -85,6 +87,14 @@ impl<'a> Parser<'a> {
     /// The word itself, or the parameter's value if the word is `$name`.
     pub(super) fn resolve(&mut self, word: &'a [u8]) -> Result<&'a [u8], SearchError> {
         word.strip_prefix(b"$").map_or(Ok(word), |name| self.parameter(name))
+    }
+
+    /// A value in brackets or of an attribute, which may also be quoted.
+    pub(super) fn value(&mut self, word: &'a [u8]) -> Result<&'a [u8], SearchError> {
+        match word {
+            [b'"', text @ .., b'"'] | [b'\'', text @ .., b'\''] => Ok(text),
+            _ => self.resolve(word),
+        }
     }
 
     /// The position of the field that `name` starts at, if the field has one of the `types`. `None` if the condition
@@ -132,7 +142,15 @@ impl<'a> Parser<'a> {
         Ok(self.all_of(operands))
     }
 
-    fn all_of(&self, mut operands: Vec<Node>) -> Option<Node> {
+    /// Nested intersections become one, so that SLOP and INORDER see each of their words.
+    fn all_of(&self, nodes: Vec<Node>) -> Option<Node> {
+        let mut operands = Vec::new();
+        for node in nodes {
+            match node {
+                Node::And(inner, proximity) if proximity == self.options.proximity => operands.extend(inner),
+                node => operands.push(node),
+            }
+        }
         if operands.len() > 1 { Some(Node::And(operands, self.options.proximity)) } else { operands.pop() }
     }
 
@@ -141,8 +159,8 @@ impl<'a> Parser<'a> {
         self.depth += 1;
         check_limit(self.depth, DEPTH_MAX, "levels of nesting in a query")?;
         let mut node = match self.scanner.peek() {
-            Some(b'-') if self.scanner.number_length() == 0 => self.prefixed()?.map(|node| Node::Not(Box::new(node))),
-            Some(b'~') => self.prefixed()?.map(|node| Node::Optional(Box::new(node))),
+            Some(b'-') if self.scanner.number_length() == 0 => self.prefixed(b"-~\"")?.map(Node::negated),
+            Some(b'~') => self.prefixed(b"~")?.map(|node| Node::Optional(Box::new(node))),
             Some(b'@') => self.field_condition()?,
             Some(b'(') => {
                 self.scanner.offset += 1;
@@ -153,29 +171,29 @@ impl<'a> Parser<'a> {
             _ if self.scanner.accept_all(&["ismissing", "(", "@"]) => Some(self.missing()?),
             _ => self.terms()?,
         };
-        while self.scanner.accept_all(&["=>", "{"]) {
+        while self.scanner.peek().is_some() && self.scanner.accept_all(&["=>", "{"]) {
             node = self.with_attributes(node)?;
         }
         self.depth -= 1;
         Ok(node)
     }
 
-    /// The operand of `-` or `~`.
-    fn prefixed(&mut self) -> Parsed {
+    /// The operand of `-` or `~`. In dialect 1 it reaches up to one of `ends`.
+    fn prefixed(&mut self, ends: &[u8]) -> Parsed {
         self.scanner.offset += 1;
         match self.options.dialect {
-            Dialect::One => self.intersection(|parser| parser.union(Self::unary), b"-~"),
+            Dialect::One => self.intersection(|parser| parser.union(Self::unary), ends),
             Dialect::Two => self.unary(),
         }
     }
 
-    /// One term or, in dialect 1, a run of words.
+    /// One term or, in dialect 1, a run of plain words. As in Redis, only the run's first two words may be numbers.
     fn terms(&mut self) -> Parsed {
+        if self.options.dialect == Dialect::Two || !self.is_at_plain_word() {
+            return self.term();
+        }
         let mut operands = Vec::from_iter(self.term()?);
-        while self.options.dialect == Dialect::One
-            && self.scanner.peek().is_some_and(|byte| !byte.is_ascii_punctuation() || b"_\\%".contains(&byte))
-            && !{ self.scanner }.accept_all(&["ismissing", "("])
-        {
+        while self.is_at_plain_word() && (operands.len() < 2 || self.scanner.number_length() == 0) {
             self.count_node()?;
             operands.extend(self.term()?);
         }

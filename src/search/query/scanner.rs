@@ -1,6 +1,7 @@
 //! Reads the pieces of a query's text. What a byte means depends on the brackets around it, so the parser asks for the
 //! kind of piece that it expects.
 
+use super::tree::Dialect;
 use crate::search::error::{SearchError, echo};
 use crate::search::tokens::word_length;
 
@@ -11,12 +12,22 @@ const NEAR_BYTES_MAX: usize = 32;
 #[derive(Clone, Copy)]
 pub(super) struct Scanner<'a> {
     text: &'a [u8],
+    /// The offset of the last apostrophe that can close a quotation, or 0. It is found once, because every level of
+    /// nesting may look at the same opening apostrophe.
+    last_apostrophe: usize,
     pub offset: usize,
 }
 
 impl<'a> Scanner<'a> {
-    pub(super) fn new(text: &'a [u8]) -> Self {
-        Self { text, offset: 0 }
+    pub(super) fn new(text: &'a [u8], dialect: Dialect) -> Self {
+        let mut ahead = Self { text, last_apostrophe: 0, offset: 0 };
+        while dialect == Dialect::Two && ahead.offset < text.len() {
+            ahead.until(b"'");
+            if ahead.accept_adjacent("'") {
+                ahead.last_apostrophe = ahead.offset - 1;
+            }
+        }
+        Self { offset: 0, ..ahead }
     }
 
     pub(super) fn rest(&self) -> &'a [u8] {
@@ -43,7 +54,7 @@ impl<'a> Scanner<'a> {
             // These start a name or a quotation only if one follows.
             let is_stray = match byte {
                 b'@' | b'$' => word_length(&rest[1..rest.len().min(3)]) == 0,
-                b'\'' => self.offset > 0 && self.text[self.offset - 1].is_ascii_alphanumeric(),
+                b'\'' => self.follows_word() || !self.starts_quotation(),
                 _ => false,
             };
             if starts_word || rest.starts_with(b"=>") || (OPERATORS.contains(&byte) && !is_stray) {
@@ -53,9 +64,14 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Skips `token` if it comes next, with no blank before it.
+    /// Dialect 1 has no single quotes, and in dialect 2 an apostrophe quotes only if a second one follows.
+    pub(super) fn starts_quotation(&self) -> bool {
+        self.rest().starts_with(b"\"") || (self.rest().starts_with(b"'") && self.offset < self.last_apostrophe)
+    }
+
+    /// Skips `token`, in either case, if it comes next with no blank before it.
     pub(super) fn accept_adjacent(&mut self, token: &str) -> bool {
-        let is_next = self.rest().starts_with(token.as_bytes());
+        let is_next = self.rest().get(..token.len()).is_some_and(|next| next.eq_ignore_ascii_case(token.as_bytes()));
         self.offset += if is_next { token.len() } else { 0 };
         is_next
     }
@@ -79,7 +95,7 @@ impl<'a> Scanner<'a> {
         if self.accept(token) { Ok(()) } else { Err(self.error()) }
     }
 
-    /// The word that starts here, with its escapes. A number is one word, including its sign and its fraction.
+    /// The word that starts here, with its escapes. A number is one word, including its sign, fraction and exponent.
     pub(super) fn word(&mut self) -> Result<&'a [u8], SearchError> {
         self.take(word_length(self.rest()).max(self.number_length()))
     }
@@ -101,12 +117,18 @@ impl<'a> Scanner<'a> {
         if rest.get(length) == Some(&b'.') && digits(length + 1) > 0 {
             length += 1 + digits(length + 1);
         }
+        if let [b'e' | b'E', exponent @ ..] = &rest[length..] {
+            let start = length + 1 + usize::from(exponent.starts_with(b"-"));
+            if digits(start) > 0 {
+                length = start + digits(start);
+            }
+        }
         if word_length(&rest[length..]) > 0 { 0 } else { length }
     }
 
     /// The text between quotes, with its escapes, if a quotation starts here.
     pub(super) fn quoted(&mut self) -> Result<Option<&'a [u8]>, SearchError> {
-        let Some(&quote @ (b'"' | b'\'')) = self.rest().first() else { return Ok(None) };
+        let Some(&quote) = self.rest().first().filter(|_| self.starts_quotation()) else { return Ok(None) };
         let start = *self;
         self.offset += 1;
         let text = self.until(&[quote]);
@@ -123,6 +145,10 @@ impl<'a> Scanner<'a> {
         }
         self.offset += length;
         &rest[..length]
+    }
+
+    fn follows_word(&self) -> bool {
+        word_length(&self.text[self.offset.saturating_sub(1)..self.offset]) > 0
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], SearchError> {

@@ -1,14 +1,12 @@
 //! The words, phrases and tags of a query.
 
-use std::borrow::Cow;
-
 use super::parser::{Parsed, Parser};
 use super::scanner::Scanner;
-use super::tree::{Node, Proximity};
+use super::tree::{Dialect, Node, Proximity};
 use crate::search::error::{SearchError, check_limit};
 use crate::search::field::{Field, Flag};
 use crate::search::pattern::Pattern;
-use crate::search::tokens::{fold_case, unescape, word_length, words};
+use crate::search::tokens::{fold_case, normalize, unescape, unescape_tag, words};
 
 const TAGS_MAX: usize = 65_536;
 const FUZZY_DISTANCE_MAX: usize = 3;
@@ -38,13 +36,12 @@ impl<'a> Parser<'a> {
     pub(super) fn term(&mut self) -> Parsed {
         if let Some(text) = self.wildcard()? {
             return Ok(Some(self.word_node(Pattern::Wildcard(check_scanning(fold_case(text).into_owned())?))));
-        } else if let Some(text) = self.scanner.quoted()? {
-            return self.phrase(text);
         } else if self.scanner.rest().starts_with(b"%") {
             return self.fuzzy().map(Some);
         }
         let has_leading = self.scanner.accept_adjacent("*");
-        if has_leading && word_length(self.scanner.rest()) == 0 && !self.scanner.rest().starts_with(b"$") {
+        let (mut start, is_parameter) = (self.scanner, self.scanner.rest().starts_with(b"$"));
+        if has_leading && !is_parameter && !start.starts_quotation() && { start }.word().is_err() {
             return Ok(Some(Node::All));
         }
         let word = self.word()?;
@@ -53,13 +50,24 @@ impl<'a> Parser<'a> {
             return self.phrase(b"");
         } else if stars.has_leading || stars.has_trailing {
             return Ok(Some(self.word_node(stars.pattern(word)?)));
-        } else if self.is_stop_word(&word) {
+        } else if let Some(text) = start.quoted()? {
+            return self.phrase(text);
+        } else if !is_parameter && self.is_stop_word(&word) {
             return Ok(None);
         } else if self.options.is_verbatim {
             return Ok(Some(self.word_node(Pattern::Exact(word))));
         }
         let stem = self.options.language.unwrap_or(self.definition.language).stem(&word).into_owned();
         Ok(Some(self.word_node(Pattern::Stemmed { word, stem })))
+    }
+
+    /// Whether a word comes next that is neither a stop word, a prefix nor the name of a function.
+    pub(super) fn is_at_plain_word(&mut self) -> bool {
+        self.scanner.peek();
+        let mut ahead = self.scanner;
+        !ahead.accept_all(&["ismissing", "(", "@"])
+            && ahead.word().is_ok_and(|word| !self.is_stop_word(&normalize(word)))
+            && !ahead.accept_adjacent("*")
     }
 
     /// The list behind `@name:{`.
@@ -84,30 +92,35 @@ impl<'a> Parser<'a> {
         if let Some(text) = self.wildcard()? {
             return Ok(Pattern::Wildcard(check_scanning(normalize(text))?));
         }
-        let has_leading = self.scanner.accept_adjacent("*");
-        let tag = if let Some(text) = self.scanner.quoted()? {
-            unescape(text)
-        } else if self.scanner.accept_adjacent("$") {
-            let name = self.scanner.name()?;
-            Cow::Borrowed(self.parameter(name)?)
-        } else {
-            Cow::Owned(self.bare_tag()?)
-        };
+        // Apostrophes that quote nothing are ignored around a tag.
+        if !self.scanner.starts_quotation() {
+            self.scanner.accept_adjacent("'");
+        }
+        let has_leading = self.scanner.accept("*");
+        let tag = self.tag_text()?;
+        let has_trailing = self.scanner.accept("*");
+        self.scanner.accept("'");
         if tag.is_empty() && field.is_some_and(|field| !field.has(Flag::IndexEmpty)) {
             return Err(SearchError::EmptyNotIndexed);
         }
-        Stars { has_leading, has_trailing: self.scanner.accept_adjacent("*") }.pattern(normalize(&tag))
+        Stars { has_leading, has_trailing }.pattern(normalize(&tag))
     }
 
-    /// A tag without quotes. Blanks that are not escaped count as one space inside it, and as nothing at its end.
-    fn bare_tag(&mut self) -> Result<Vec<u8>, SearchError> {
+    /// The words, quotations and parameters of one tag, joined by single spaces.
+    fn tag_text(&mut self) -> Result<Vec<u8>, SearchError> {
         let mut tag = Vec::new();
         loop {
-            let piece = self.scanner.until(b"|{}* \t\r\n");
-            if piece.is_empty() {
-                return tag.pop().map(|_| tag).ok_or_else(|| self.scanner.error());
+            if let Some(text) = self.literal()? {
+                tag.extend(unescape_tag(text));
+            } else {
+                let piece = self.scanner.until(b"|{}* \t\r\n");
+                let piece = piece.strip_prefix(b"'").unwrap_or(piece);
+                let piece = piece.strip_suffix(b"'").filter(|rest| !rest.ends_with(b"\\")).unwrap_or(piece);
+                if piece.is_empty() {
+                    return tag.pop().map(|_| tag).ok_or_else(|| self.scanner.error());
+                }
+                tag.extend_from_slice(&unescape(piece));
             }
-            tag.extend_from_slice(&unescape(piece));
             tag.push(b' ');
             self.scanner.skip_blanks();
         }
@@ -115,22 +128,31 @@ impl<'a> Parser<'a> {
 
     /// The pattern of `w'pattern'`, if that comes next.
     fn wildcard(&mut self) -> Result<Option<&'a [u8]>, SearchError> {
-        if !self.scanner.rest().starts_with(b"w'") {
+        if self.options.dialect == Dialect::One || !self.scanner.rest().starts_with(b"w") {
             return Ok(None);
         }
-        self.scanner.offset += 1;
-        self.scanner.quoted()?.map(|text| self.resolve(text)).transpose()
+        let mut ahead = self.scanner;
+        ahead.offset += 1;
+        let Some(text) = ahead.quoted()? else { return Ok(None) };
+        self.scanner = ahead;
+        self.resolve(text).map(Some)
     }
 
-    /// A word or a parameter, normalized. A parameter is one word, whatever punctuation it has.
-    fn word(&mut self) -> Result<Vec<u8>, SearchError> {
-        if self.scanner.accept_adjacent("$") {
-            let name = self.scanner.name()?;
-            return Ok(fold_case(self.parameter(name)?).into_owned());
+    /// The text of a parameter or a quotation, with its escapes, if either comes next.
+    fn literal(&mut self) -> Result<Option<&'a [u8]>, SearchError> {
+        if !self.scanner.accept_adjacent("$") {
+            return self.scanner.quoted();
         }
-        Ok(fold_case(&unescape(self.scanner.word()?)).into_owned())
+        let name = self.scanner.name()?;
+        self.parameter(name).map(Some)
     }
 
+    /// A word, normalized. A parameter or a quotation is one word, whatever punctuation it has.
+    fn word(&mut self) -> Result<Vec<u8>, SearchError> {
+        Ok(normalize(self.literal()?.map_or_else(|| self.scanner.word(), Ok)?).into_owned())
+    }
+
+    /// A phrase of stop words is not left out, as they would be: it matches nothing.
     fn phrase(&mut self, text: &[u8]) -> Parsed {
         if text.is_empty() {
             if !self.scope.iter().any(|&field| self.definition.fields[field].has(Flag::IndexEmpty)) {
@@ -146,13 +168,18 @@ impl<'a> Parser<'a> {
             }
         }
         let adjacent = Proximity { slop: Some(0), is_in_order: true };
-        Ok(if operands.len() > 1 { Some(Node::And(operands, adjacent)) } else { operands.pop() })
+        Ok(Some(if operands.len() > 1 {
+            Node::And(operands, adjacent)
+        } else {
+            operands.pop().unwrap_or(Node::Nothing)
+        }))
     }
 
     fn fuzzy(&mut self) -> Result<Node, SearchError> {
         let distance_max = (0..FUZZY_DISTANCE_MAX).take_while(|_| self.scanner.accept("%")).count();
-        self.scanner.skip_blanks();
+        self.scanner.peek();
         let letters = String::from_utf8_lossy(&check_scanning(self.word()?)?).chars().collect();
+        self.scanner.peek();
         (0..distance_max).try_for_each(|_| self.scanner.expect("%"))?;
         Ok(self.word_node(Pattern::Fuzzy { letters, distance_max }))
     }

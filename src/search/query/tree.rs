@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::search::arguments::parse;
-use crate::search::error::{SearchError, echo};
+use crate::search::arguments::{Arguments, keyword, parse};
+use crate::search::error::{SearchError, check_limit, echo};
 use crate::search::language::Language;
 use crate::search::pattern::Pattern;
 use crate::search::points::Extent;
 use crate::search::vector::Vector;
+
+const PARAMETERS_MAX: usize = 65_536;
+const IN_FIELDS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Query {
@@ -113,8 +116,15 @@ impl Query {
     }
 }
 
+impl Node {
+    /// Two negations cancel, so the words under them add to the score.
+    pub(super) fn negated(self) -> Self {
+        if let Self::Not(operand) = self { *operand } else { Self::Not(Box::new(self)) }
+    }
+}
+
 impl Dialect {
-    pub(crate) fn parse(word: &[u8]) -> Result<Self, SearchError> {
+    fn parse(word: &[u8]) -> Result<Self, SearchError> {
         match parse::<u8>(word) {
             Some(1) => Ok(Self::One),
             Some(2) => Ok(Self::Two),
@@ -125,7 +135,47 @@ impl Dialect {
 }
 
 impl<'a> QueryOptions<'a> {
-    pub(crate) fn add_parameter(&mut self, (name, value): (&'a [u8], &'a [u8])) -> Result<(), SearchError> {
-        self.parameters.insert(name, value).map_or(Ok(()), |_| Err(SearchError::DuplicateParameter(echo(name))))
+    /// Reads an option that FT.SEARCH and FT.AGGREGATE have in common, and refuses any other `word`.
+    pub(in crate::search) fn read(
+        &mut self,
+        word: &[u8],
+        arguments: &mut Arguments<'a, '_>,
+    ) -> Result<(), SearchError> {
+        match keyword(word).as_str() {
+            "VERBATIM" => self.is_verbatim = true,
+            "NOSTOPWORDS" => self.keeps_stop_words = true,
+            "INORDER" => self.proximity.is_in_order = true,
+            "SLOP" => self.proximity.slop = u32::try_from(arguments.number::<i32>("SLOP")?).ok(),
+            "LANGUAGE" => self.language = Some(Language::parse(arguments.value("LANGUAGE")?)?),
+            "DIALECT" => self.dialect = Dialect::parse(arguments.value("DIALECT")?)?,
+            "PARAMS" => {
+                let (pairs, []) = arguments.counted("PARAMS")?.as_chunks::<2>() else {
+                    return Err(SearchError::BadArgument {
+                        option: "PARAMS",
+                        reason: "Expected pairs of name and value",
+                    });
+                };
+                check_limit(self.parameters.len() + pairs.len(), PARAMETERS_MAX, "parameters")?;
+                for &[name, value] in pairs {
+                    if self.parameters.insert(name, value).is_some() {
+                        return Err(SearchError::DuplicateParameter(echo(name)));
+                    }
+                }
+            }
+            "INFIELDS" => {
+                let names = arguments.counted("INFIELDS")?;
+                check_limit(names.len(), IN_FIELDS_MAX, "fields in INFIELDS")?;
+                self.in_fields = (!names.is_empty()).then(|| names.to_vec());
+            }
+            // The count is always exact, and values are always strings.
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            "FORMAT" if arguments.accept("STRING") => {}
+            "FORMAT" => return Err(SearchError::Unsupported(format!("FORMAT {}", echo(arguments.value("FORMAT")?)))),
+            option @ ("WITHPAYLOADS" | "SUMMARIZE" | "HIGHLIGHT" | "EXPANDER" | "EXPLAINSCORE" | "PAYLOAD") => {
+                return Err(SearchError::Unsupported(option.to_owned()));
+            }
+            _ => return Err(SearchError::UnknownArgument(echo(word))),
+        }
+        Ok(())
     }
 }

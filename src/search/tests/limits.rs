@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::random::simulated::Chance;
-use crate::search::{FieldValue, check_query};
+use crate::search::{Allowance, FieldValue, Shortage, check_query};
 
 const SCHEMA: &str = "i SCHEMA t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
 
@@ -63,7 +63,7 @@ fn only_a_query_with_many_matches_takes_enough_steps_to_time_out() {
         ("\"one one one\"", true),
     ] {
         let was_asked = Cell::new(false);
-        let budget = Budget { is_over: &|| !was_asked.replace(true) };
+        let budget = Budget { is_over: &|| !was_asked.replace(true), memory: &crate::search::Unlimited };
         let outcome = index.search(&request(&index, query, "").unwrap(), &SlotSet::ALL, &budget);
         assert_eq!(outcome.map(|part| part.total), if is_long { Err(SearchError::Timeout) } else { Ok(1) }, "{query}");
     }
@@ -108,4 +108,75 @@ fn upkeep_links_every_vector_field_and_an_unchanged_vector_stays_linked() {
     put(&mut index, "a", Fields::hash("v=a;w=b;n=1"));
     assert_eq!(index.stats().unlinked_vectors, 0);
     assert_eq!(outcome(&index, "*=>[KNN 3 @w $v]", "PARAMS 2 v a DIALECT 2"), "b a");
+}
+
+/// Refuses every request after so many.
+struct Requests(Cell<usize>);
+
+impl Allowance for Requests {
+    fn reserve(&self, bytes: usize) -> Result<(), Shortage> {
+        self.0.get().checked_sub(1).map(|left| self.0.set(left)).ok_or(Shortage(bytes))
+    }
+
+    fn spend(&self, bytes: usize) -> Result<(), Shortage> {
+        self.reserve(bytes)
+    }
+}
+
+#[test]
+fn a_put_that_is_refused_at_any_step_leaves_no_posting() {
+    for padding in [String::new(), " ".repeat(70_000)] {
+        let is_put = |count: usize| {
+            let mut index = index_of(SCHEMA, &[("a", "t=old dogs;g=x,y;n=1;v=a")]);
+            let fields = Fields::hash(&format!("t=new dogs dogs{padding};g=y,{padding}z;n=2;v=b"));
+            let outcome = index.try_put(Prepared::new(&index.definition, "a".into(), fields), &Requests(count.into()));
+            assert_eq!((index.stats().documents, index.stats().records), if outcome.is_ok() { (1, 6) } else { (0, 0) });
+            outcome.is_ok()
+        };
+        assert!((0..20).position(is_put) >= Some(6));
+    }
+}
+
+#[test]
+fn a_long_text_scores_like_a_short_one_with_the_same_words() {
+    let long = format!("t=dog cat the dog{}Dog", " ".repeat(70_000));
+    let mut index = index_of(SCHEMA, &[("a", "t=dog cat the dog Dog"), ("b", &long), ("c", &long)]);
+    put(&mut index, "c", Fields::hash(&format!("{long};n=1")));
+    for scorer in ["BM25STD", "TFIDF", "DISMAX"] {
+        let rows = search(&index, "dog cat", &format!("WITHSCORES SCORER {scorer}")).unwrap().rows;
+        assert_eq!([rows[1].score, rows[2].score], [rows[0].score; 2], "{scorer}");
+    }
+}
+
+#[test]
+fn the_estimate_of_a_text_is_near_what_it_adds() {
+    let text: String = (0..20_000).map(|number| format!("w{number}dogs ")).collect();
+    let mut index = index_of(SCHEMA, &[]);
+    put(&mut index, "a", Fields::hash(&format!("t={text}")));
+    let (definition, bytes) = (&index.definition, index.bytes() as usize);
+    assert!(definition.entry_bytes_max(&definition.fields[0], text.len()) > bytes);
+    let estimate = definition.entry_bytes(&definition.fields[0], &FieldValue::Bytes(text.into()), UNLIMITED.memory);
+    assert!(estimate.unwrap().abs_diff(bytes) < bytes / 20, "{estimate:?} for {bytes}");
+}
+
+/// Refuses every request above this size.
+struct Blocks(usize);
+
+impl Allowance for Blocks {
+    fn reserve(&self, bytes: usize) -> Result<(), Shortage> {
+        if bytes <= self.0 { Ok(()) } else { Err(Shortage(bytes)) }
+    }
+
+    fn spend(&self, bytes: usize) -> Result<(), Shortage> {
+        self.reserve(bytes)
+    }
+}
+
+#[test]
+fn a_list_of_all_matches_needs_memory_however_short_the_page_is() {
+    let (index, budget) = (numbered(2000), Budget { memory: &Blocks(4000), ..UNLIMITED });
+    for (query, is_refused) in [("one", true), ("@n:[0 inf]", true), ("one w7", false), ("@g:{all}", false)] {
+        let found = index.search(&request(&index, query, "LIMIT 0 1").unwrap(), &SlotSet::ALL, &budget);
+        assert_eq!(matches!(found, Err(SearchError::NoMemory)), is_refused, "{query}");
+    }
 }

@@ -124,7 +124,7 @@ fn change(chance: &mut Chance, model: &mut BTreeMap<String, Document>, groups: &
     match chance.below(12) {
         0 => {
             model.retain(|key, _| KeySlot::of_key(key.as_bytes()) != key_slot);
-            groups.iter_mut().for_each(|group| group.remove_key_slot(key_slot));
+            groups.iter_mut().for_each(|group| group.remove_key_slot(key_slot, UNLIMITED.memory).unwrap());
         }
         1 => {
             model.remove(&key);
@@ -190,7 +190,11 @@ fn merged_searches_equal_a_scan_of_the_documents() {
                 let slots = slots_of(group);
                 let owned = model.iter().filter(|(key, _)| slots.contains_key(key.as_bytes()));
                 let tags: BTreeSet<_> = owned.flat_map(|(_, document)| &document.tags).map(u64::to_string).collect();
-                assert_eq!(index.tag_values(b"g", &slots).unwrap(), Vec::from_iter(tags), "seed {seed}");
+                assert_eq!(
+                    index.tag_values(b"g", &slots, UNLIMITED.memory).unwrap(),
+                    Vec::from_iter(tags),
+                    "seed {seed}"
+                );
             }
         }
         for index in &mut groups {

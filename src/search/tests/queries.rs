@@ -1,7 +1,7 @@
 //! What queries match, how they rank, and which are refused.
 
 use super::*;
-use crate::search::RowOptions;
+use crate::search::Aggregation;
 
 const SCHEMA: &str = "i SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM g TAG INDEXMISSING c TAG CASESENSITIVE INDEXEMPTY \
                       n NUMERIC s TAG SORTABLE NOINDEX p GEO v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
@@ -126,6 +126,88 @@ fn the_dialects_differ_in_precedence() {
 }
 
 #[test]
+fn single_quotes_are_ignored_in_dialect_1() {
+    check(
+        "",
+        &[
+            ("@t:'brown quick'", "a c"),
+            ("(-@t:'brown quick')", "b d e"),
+            ("@t:'*row*'", "a c"),
+            ("@t:'foxes'", "a b"),
+            ("'%quack%' %'brawn'%", "a c"),
+            ("'brown quick'=>{$slop: 0}", "a"),
+            ("w'fox'", ""),
+            ("@g:{'gr*' | 'dark blue'}", "a e"),
+            ("@g:{'red|green'}", "a b e"),
+            ("@n:['1' '10']", "a c"),
+        ],
+    );
+}
+
+#[test]
+fn a_lone_apostrophe_separates_words() {
+    let index = index_of(SCHEMA, &[("a", "t=José's '90s hits;u=Zoé's w's;g=90s,o'neil"), ("b", "t=José")]);
+    for query in ["José's", "'90s", "hits'", "hits ' 90s", "w's", "@t:(José's) @u:(Zoé's)", "@g:{'90s}", "@g:{o'neil}"]
+    {
+        for dialect in ["DIALECT 1", "DIALECT 2"] {
+            assert_eq!(outcome(&index, query, dialect), "a", "{query} {dialect}");
+        }
+    }
+}
+
+#[test]
+fn operators_reach_as_far_in_dialect_1_as_in_redis() {
+    check(
+        "",
+        &[
+            ("@u:brown fox*", "b"),
+            ("@u:bro* foxes", "b"),
+            ("@u:brown the foxes", "b"),
+            ("\"quick\" very | run", "c"),
+            ("-fox \"brown\"", "c"),
+            ("~fox -brown", "a b c d e"),
+            ("(brown quick fo*)=>{$inorder: true}", ""),
+        ],
+    );
+}
+
+#[test]
+fn parameters_and_quotations_are_unescaped() {
+    let index = index_of(SCHEMA, &[("a", r"t=x\-yz;g=a-b,C:\dir,two words;n=-5"), ("b", "t=x y")]);
+    for (query, value) in [
+        ("@g:{$p}", r"a\-b"),
+        ("@g:{$p*}", r"a\-"),
+        ("@g:{$p}", r"C:\dir"),
+        ("@g:{$p}", r"C\:\\dir"),
+        (r#"@g:{"C:\dir"}"#, "-"),
+        ("@g:{two $p}", "words"),
+        ("$p", r"x\-yz"),
+        ("%$p%", r"x\-yy"),
+        ("\"x-y\"*", "-"),
+        ("*'-y'*", "-"),
+        ("w\"$p\"", "x?y?"),
+        ("@n:[+$p]", "-5"),
+        ("@n:[-$p ( - 4]", "+inf"),
+    ] {
+        assert_eq!(outcome(&index, query, &format!("DIALECT 2 PARAMS 2 p {value}")), "a", "{query} {value}");
+    }
+}
+
+#[test]
+fn only_bare_stop_words_are_dropped_from_a_filter() {
+    check(
+        "DIALECT 2 PARAMS 2 stop the",
+        &[
+            ("(~@t:(it | is))=>[KNN 2 @v $v]", "a b"),
+            ("(-the)=>[KNN 2 @v $v]=>{$weight: 2}", "a b"),
+            ("(@t:\"the\")=>[KNN 2 @v $v]", ""),
+            ("(@t:$stop)=>[KNN 2 @v $v]", ""),
+            ("the IsMissing(@g)", "d"),
+        ],
+    );
+}
+
+#[test]
 fn vectors_are_found_by_rank_and_by_radius() {
     check(
         "DIALECT 2",
@@ -183,17 +265,12 @@ fn scores_follow_their_formulas() {
 #[test]
 fn an_aggregate_gets_every_match_with_distances_and_loaded_fields() {
     let index = index_of(SCHEMA, &DOCUMENTS);
-    let options = RowOptions {
-        query: b"@v:[VECTOR_RANGE 0 $v]=>{$yield_distance_as: x} | @g:{green}",
-        params: vec![(b"v", b"aa")],
-        dialect: Some(2),
-        loads: vec![("n".into(), "m".into()), ("x".into(), "x".into())],
-        ..RowOptions::default()
-    };
-    let request = Request::for_rows(&index.definition, options).unwrap();
-    let part = index.search(&request, &SlotSet::ALL, &UNLIMITED).unwrap();
+    let query = &b"@v:[VECTOR_RANGE 0 $v]=>{$yield_distance_as: x} | @g:{green}"[..];
+    let words = [vec![query], words("PARAMS 2 v aa DIALECT 2 LOAD 2 n x")].concat();
+    let aggregation = Aggregation::parse(&index.definition, &words).unwrap();
+    let part = index.search(aggregation.request(), &SlotSet::ALL, &UNLIMITED).unwrap();
     assert_eq!(keys(&part), ["a", "e"]);
-    assert_eq!(part.rows[0].fields, [("x".into(), "0".into()), ("m".into(), "1".into())]);
+    assert_eq!(part.rows[0].fields, [("x".into(), "0".into()), ("n".into(), "1".into())]);
     let some = index.search(&Request::for_keys(&index.definition, 2), &SlotSet::ALL, &UNLIMITED).unwrap();
     assert_eq!((some.total, some.rows.len()), (5, 2));
 }

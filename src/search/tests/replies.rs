@@ -22,6 +22,19 @@ fn a_search_has_the_shape_of_redis_in_both_protocols() {
         ("*", "", "*3 :1 k *4 colour red v c", "*1 %3 +id k +extra_attributes %2 colour red v c +values *0"),
         ("*", "NOCONTENT", "*2 :1 k", "*1 %2 +id k +values *0"),
         ("*", "RETURN 0 WITHSCORES", "*3 :1 k 1", "*1 %3 +id k +score ,1 +values *0"),
+        (
+            "*",
+            "NOCONTENT WITHSORTKEYS WITHSCORES SORTBY g",
+            "*4 :1 k 1 $red",
+            "*1 %4 +id k +score ,1 +sortkey $red +values *0",
+        ),
+        ("*", "NOCONTENT WITHSORTKEYS FORMAT STRING", "*3 :1 k $-1", "*1 %3 +id k +sortkey _ +values *0"),
+        (
+            "*=>[KNN 1 @v $v AS 'd']",
+            "NOCONTENT SORTBY d WITHSORTKEYS",
+            "*3 :1 k #4",
+            "*1 %3 +id k +sortkey #4 +values *0",
+        ),
         ("*", "LIMIT 0 0", "*1 :1", "*0"),
         ("*", "RETURN 2 absent @g", "*3 :1 k *0", "*1 %3 +id k +extra_attributes %0 +values *0"),
         (
@@ -70,17 +83,25 @@ fn info_gives_the_schema_back_in_the_order_that_libraries_read() {
     let vector = "identifier $.v attribute v type VECTOR algorithm HNSW data_type FLOAT32 dim :3 \
                   distance_metric COSINE M :16 ef_construction :200";
     assert_eq!(
-        written(Protocol::Resp2, |reply| definition.reply_info(&stats, 0.5, reply)),
+        written(Protocol::Resp2, |reply| definition.reply_info(&stats, Some(0.5), reply)),
         format!(
-            "*30 +index_name i +index_options *0 +index_definition *6 +key_type JSON +prefixes *1 p: +default_score 1 \
+            "*72 +index_name i +index_options *0 +index_definition *6 +key_type JSON +prefixes *1 p: +default_score 1 \
              +attributes *3 *10 identifier $.t attribute t type TEXT WEIGHT 1 SORTABLE NOSTEM \
-             *8 identifier $.g attribute g type TAG SEPARATOR | *18 {vector} +num_docs :2 +num_terms :0 \
-             +num_records :0 +inverted_sz_mb 2 +vector_index_sz_mb 1 +total_index_memory_sz_mb 3 +unlinked_vectors :0 \
-             +hash_indexing_failures :1 +indexing :1 +percent_indexed 0.5 +stopwords_list *1 x"
+             *8 identifier $.g attribute g type TAG SEPARATOR | *18 {vector} +num_docs :2 +max_doc_id :2 \
+             +num_terms :0 +num_records :0 +inverted_sz_mb 2 +vector_index_sz_mb 1 +total_inverted_index_blocks :0 \
+             +offset_vectors_sz_mb 0 +doc_table_size_mb 0 +sortable_values_size_mb 0 +key_table_size_mb 0 \
+             +tag_overhead_sz_mb 0 +text_overhead_sz_mb 0 +total_index_memory_sz_mb 3 +geoshapes_sz_mb 0 \
+             +records_per_doc_avg 0 +bytes_per_record_avg 0 +offsets_per_term_avg 0 +offset_bits_per_record_avg 0 \
+             +hash_indexing_failures :1 +total_indexing_time 0 +indexing :1 +percent_indexed 0.5 +number_of_uses :0 \
+             +cleaning :0 +gc_stats *14 +bytes_collected 0 +total_ms_run 0 +total_cycles 0 +average_cycle_time_ms 0 \
+             +last_run_time_ms 0 +gc_numeric_trees_missed 0 +gc_blocks_denied 0 +cursor_stats *8 +global_idle :0 \
+             +global_total :0 +index_capacity :0 +index_total :0 +stopwords_list *1 x +dialect_stats *8 +dialect_1 :0 \
+             +dialect_2 :0 +dialect_3 :0 +dialect_4 :0 +Index Errors *8 +indexing failures :1 +last indexing error N/A \
+             +last indexing error key N/A +background indexing status OK +field statistics *0 +unlinked_vectors :0"
         )
     );
-    let resp3 = written(Protocol::Resp3, |reply| definition.reply_info(&stats, 1.0, reply));
-    assert!(resp3.starts_with("%15 +index_name i +index_options *0 +index_definition %3 +key_type JSON"), "{resp3}");
+    let resp3 = written(Protocol::Resp3, |reply| definition.reply_info(&stats, Some(1.0), reply));
+    assert!(resp3.starts_with("%36 +index_name i +index_options *0 +index_definition %3 +key_type JSON"), "{resp3}");
     assert!(
         resp3.contains("%5 +identifier $.t +attribute t +type TEXT +WEIGHT ,1 +flags *2 SORTABLE NOSTEM"),
         "{resp3}"

@@ -82,6 +82,11 @@ impl Graph {
             + live_count * 2 * BITMAP_MEMBER_BYTES
     }
 
+    /// What [`Self::admit`] allocates.
+    pub(super) fn growth_bytes(&self, node: Node, level: usize) -> usize {
+        self.base.growth_bytes(1, node as usize + 1) + level * (UPPER_ENTRY_BYTES + self.m * size_of::<Node>())
+    }
+
     pub(super) fn entry(&self) -> Option<Node> {
         self.entry
     }

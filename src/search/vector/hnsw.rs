@@ -17,6 +17,7 @@ use super::distance::Vector;
 use super::graph::{EdgeList, Graph};
 use super::slab::{Node, Slab};
 use super::{link, sweep};
+use crate::search::memory::Allowance;
 
 /// A sweep starts when there is more than one dead node for this many live nodes in the graph.
 pub(super) const LIVE_PER_DEAD_AT_SWEEP: usize = 16;
@@ -42,7 +43,8 @@ pub(crate) struct VectorUpkeep {
 }
 
 enum Step {
-    Link { node: Node, vector: Vector, level: usize, lists: Vec<EdgeList> },
+    Link { node: Node, vector: Vector, level: usize, lists: Vec<EdgeList>, bytes: usize },
+    Pass,
     Condemn,
     Mend { lists: Vec<EdgeList>, next: Node },
     Release,
@@ -53,6 +55,17 @@ enum Sweep {
     Idle,
     Mending { next: Node },
     Releasing,
+}
+
+impl VectorUpkeep {
+    /// False if a link gets no memory. The step then only gives the turn to the sweep, which frees memory.
+    pub(crate) fn pay(&mut self, memory: &dyn Allowance) -> bool {
+        let is_refused = matches!(self.step, Step::Link { bytes, .. } if memory.spend(bytes).is_err());
+        if is_refused {
+            self.step = Step::Pass;
+        }
+        !is_refused
+    }
 }
 
 impl Hnsw {
@@ -101,7 +114,7 @@ impl Hnsw {
         }
         self.version += 1;
         match upkeep.step {
-            Step::Link { node, vector, level, lists } => {
+            Step::Link { node, vector, level, lists, .. } => {
                 self.link_cursor = node + 1;
                 // § The node may have been removed, and its number given to another vector.
                 if self.graph.queued().contains(node) && slab.point(node) == vector.point() {
@@ -109,6 +122,7 @@ impl Hnsw {
                     lists.iter().for_each(|list| self.graph.set_edges(list));
                 }
             }
+            Step::Pass => (),
             Step::Condemn => {
                 self.condemned = self.graph.dead().clone();
                 self.sweep = Sweep::Mending { next: 0 };
@@ -140,7 +154,13 @@ impl Hnsw {
         let node = queued.range(self.link_cursor..).next().or_else(|| queued.min())?;
         let level = self.graph.level(node).unwrap_or_else(|| draw_level(self.version, self.graph.m()));
         let lists = link::plan(slab, &self.graph, node, level, self.ef_construction);
-        Some(Step::Link { node, vector: slab.point(node).to_vector(), level, lists })
+        Some(Step::Link {
+            node,
+            vector: slab.point(node).to_vector(),
+            level,
+            lists,
+            bytes: self.graph.growth_bytes(node, level),
+        })
     }
 
     fn plan_sweep(&self, slab: &Slab) -> Option<Step> {

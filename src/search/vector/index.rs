@@ -68,6 +68,11 @@ impl VectorIndex {
         (self.slab.bytes() + self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().bytes(self.len()))) as u64
     }
 
+    /// What putting `count` vectors with ids below `id_bound` allocates. Their edges come later.
+    pub(crate) fn growth_bytes(&self, count: usize, id_bound: usize) -> usize {
+        self.slab.growth_bytes(count, id_bound)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.slab.live_count()
     }

@@ -60,6 +60,10 @@ impl Slab {
         self.rows.bytes_of(self.live_count) + self.node_by_id.bytes() + bitmap_bytes
     }
 
+    pub(super) fn growth_bytes(&self, count: usize, id_bound: usize) -> usize {
+        self.rows.growth_bytes(count, self.rows.len() + count) + self.node_by_id.growth_bytes(id_bound)
+    }
+
     /// All nodes are below this bound.
     pub(super) fn node_bound(&self) -> Node {
         self.rows.key_bound()

@@ -116,6 +116,12 @@ impl VectorSpec {
         self.space().of_numbers(numbers)
     }
 
+    /// About the memory of one vector with its edges.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        let m = if let Algorithm::Hnsw { m, .. } = self.algorithm { m } else { 0 };
+        self.space().point_size() + 2 * m * size_of::<u32>()
+    }
+
     pub(super) fn space(&self) -> Space {
         Space::new(self.element, self.dimensions, self.metric)
     }

@@ -3,6 +3,8 @@
 //! The rows lie side by side in chunks. Growing allocates one chunk and copies no others. A removal moves the last row
 //! into the gap, so memory is returned whichever rows are removed.
 
+use crate::search::memory::doubling_bytes;
+
 /// The size of a chunk, unless a single row is larger.
 const CHUNK_BYTES_MAX: usize = 128 << 10;
 const ABSENT: u32 = u32::MAX;
@@ -53,6 +55,13 @@ impl<T: Copy + Default> Table<T> {
             + self.chunks.capacity() * size_of::<Vec<T>>()
             + self.key_by_position.capacity() * size_of::<u32>()
             + self.position_by_key.bytes()
+    }
+
+    /// What adding `count` rows with keys below `key_bound` allocates, apart from the rest of a chunk.
+    pub(super) fn growth_bytes(&self, count: usize, key_bound: usize) -> usize {
+        count * self.width * size_of::<T>()
+            + doubling_bytes(&self.key_by_position, self.len() + count)
+            + self.position_by_key.growth_bytes(key_bound)
     }
 
     pub(super) fn row(&self, key: u32) -> &[T] {
@@ -135,6 +144,10 @@ impl DenseMap {
         while self.0.pop_if(|last| *last == ABSENT).is_some() {}
         shrink(&mut self.0);
         Some(value)
+    }
+
+    pub(super) fn growth_bytes(&self, key_bound: usize) -> usize {
+        doubling_bytes(&self.0, key_bound)
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -2,21 +2,32 @@
 //!
 //! § Counting, encoding and freeing an image take long, so none of them runs on a worker thread.
 
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::JoinError;
 
 use crate::cluster::GroupId;
-use crate::keyspace::Image;
+use crate::group::BackupImage;
+use crate::ledger::{Ledger, Patience, STALL_POLL};
 use crate::raft::{Channel, blocking};
 use crate::rdb::file::{KeyWriter, version_needed};
 use crate::server::leader::{seal, unseal};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
+use crate::task;
 
 /// Encoded pieces that may wait to be fetched.
 const READY_PIECES_MAX: usize = 2;
+/// A group's turn in the file ends with the key that completes this many pieces.
+const TURN_PIECE_COUNT: usize = 2;
 
 /// The steps come in this order; the last is repeated.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -35,27 +46,43 @@ pub enum Step {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
     Taken(SlotSet),
-    Surveyed { key_count: u64, rdb_version: u16 },
+    Surveyed {
+        key_count: u64,
+        rdb_version: u16,
+    },
+    /// An empty piece ends a turn: other groups' keys may follow. Release 0.4 ignores it.
     Piece(Bytes),
     End,
 }
 
 #[derive(Default)]
 pub struct HeldImage {
-    image: Option<Image>,
+    image: Option<BackupImage>,
     encoder: Option<Encoder>,
 }
 
 /// The thread ends when its pieces have no receiver.
 struct Encoder {
     pieces: mpsc::Receiver<Vec<u8>>,
-    thread: JoinHandle<Option<()>>,
+    /// Wakes the thread when a piece has been fetched.
+    fetched: SyncSender<()>,
+    thread: BoxFuture<'static, Result<Option<()>, JoinError>>,
+}
+
+/// The thread's end of an [`Encoder`].
+struct Outlet {
+    pieces: mpsc::Sender<Vec<u8>>,
+    fetched: Receiver<()>,
+    ledger: Arc<Ledger>,
+    /// The pieces of the present turn.
+    piece_count: Cell<usize>,
 }
 
 /// Answers the steps that another node sends. The caller then closes the channel, which also reports a failure.
 pub async fn serve_part(channel: &mut Channel, shared: &Shared) {
-    let mut held = HeldImage::default();
-    while let Some((_, step)) = channel.receive().await.and_then(unseal)
+    let (mut held, ledger) = (HeldImage::default(), shared.replication.replicas.ledger());
+    while let Some((_, step)) =
+        ledger.unless_stalled(Patience::Phase, channel.receive()).await.flatten().and_then(unseal)
         && let Some(answer) = held.answer(step, shared).await
     {
         channel.sender().send(seal(BytesMut::new(), &answer));
@@ -67,25 +94,34 @@ impl HeldImage {
     pub async fn answer(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
         match step {
             Step::Take { group, wanted } => {
-                let image = shared.replication.replicas.group(group)?.take_image(wanted).await?;
-                Some(Answer::Taken(self.image.insert(image).slots()))
+                let image = shared.replication.replicas.group(group)?.take_backup_image(wanted).await?;
+                Some(Answer::Taken(self.image.insert(image).slots))
             }
             Step::Survey { unwanted } => {
                 let mut image = self.image.take()?;
                 let surveyed = blocking(move || {
-                    image.remove_slots(&unwanted);
-                    let versions = image.keys().map(|key| version_needed(&key).0);
-                    (versions.fold((0, 0), |(count, newest), version| (count + 1, version.max(newest))), image)
+                    image.slots = image.slots.without(&unwanted);
+                    let (mut key_count, mut rdb_version) = (0, 0);
+                    image.pass(&mut |key| {
+                        key_count += 1;
+                        rdb_version = version_needed(&key).0.max(rdb_version);
+                        Some(())
+                    })?;
+                    Some((key_count, rdb_version, image))
                 });
-                let ((key_count, rdb_version), image) = surveyed.await.ok()?;
+                let (key_count, rdb_version, image) = surveyed.await.ok()??;
                 self.image = Some(image);
                 Some(Answer::Surveyed { key_count, rdb_version })
             }
             Step::Fetch => {
                 if let Some(image) = self.image.take() {
-                    self.encoder = Some(Encoder::start(image));
+                    self.encoder = Some(Encoder::start(image, shared.replication.replicas.ledger().clone()));
                 }
-                match self.encoder.as_mut()?.pieces.recv().await {
+                let encoder = self.encoder.as_mut()?;
+                let piece = encoder.pieces.recv().await;
+                // This fails if the thread has ended, or is already due to wake.
+                let _ = encoder.fetched.try_send(());
+                match piece {
                     Some(piece) => Some(Answer::Piece(piece.into())),
                     None => self.encoder.take()?.thread.await.ok()?.map(|()| Answer::End),
                 }
@@ -96,20 +132,52 @@ impl HeldImage {
 
 impl Drop for HeldImage {
     fn drop(&mut self) {
-        if let (Some(image), Ok(runtime)) = (self.image.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn_blocking(|| drop(image));
+        if let Some(image) = self.image.take() {
+            task::drop_elsewhere(image);
         }
     }
 }
 
 impl Encoder {
-    fn start(image: Image) -> Self {
-        let (sender, pieces) = mpsc::channel(READY_PIECES_MAX);
-        let thread = tokio::task::spawn_blocking(|| {
-            let mut writer = KeyWriter::new(move |piece| sender.blocking_send(piece).ok());
-            image.drain(|key| writer.write(&key))?;
+    fn start(mut image: BackupImage, ledger: Arc<Ledger>) -> Self {
+        let ((sender, pieces), (fetched, woken)) = (mpsc::channel(READY_PIECES_MAX), sync_channel(1));
+        let thread = task::spawn_blocking(move || {
+            let outlet = Rc::new(Outlet { pieces: sender, fetched: woken, ledger, piece_count: Cell::new(0) });
+            let (mut writer, takes_turns) = (outlet.clone().writer(), image.slots != SlotSet::ALL);
+            image.pass(&mut |key| {
+                if takes_turns && outlet.piece_count.get() >= TURN_PIECE_COUNT {
+                    // § A new writer selects its database again.
+                    std::mem::replace(&mut writer, outlet.clone().writer()).finish()?;
+                    outlet.send(Vec::new())?;
+                    outlet.piece_count.set(0);
+                }
+                writer.write(&key)
+            })?;
+            drop(image);
             writer.finish()
         });
-        Self { pieces, thread }
+        Self { pieces, fetched, thread: Box::pin(thread) }
+    }
+}
+
+impl Outlet {
+    fn writer(self: Rc<Self>) -> KeyWriter {
+        KeyWriter::new(move |piece| if piece.is_empty() { Some(()) } else { self.send(piece) })
+    }
+
+    /// `None` if the backup has ended or is abandoned.
+    fn send(&self, piece: Vec<u8>) -> Option<()> {
+        let mut stalled = Duration::ZERO;
+        while self.pieces.capacity() == 0 && !self.pieces.is_closed() {
+            if self.ledger.abandons(stalled, Patience::Step) {
+                tracing::warn!("a backup has stalled, and is abandoned because writes need its memory");
+                return None;
+            }
+            if self.fetched.recv_timeout(STALL_POLL).is_err() {
+                stalled += STALL_POLL;
+            }
+        }
+        self.piece_count.set(self.piece_count.get() + 1);
+        self.pieces.try_send(piece).ok()
     }
 }

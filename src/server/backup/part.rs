@@ -23,6 +23,8 @@ pub struct Part {
     /// The slots in the image.
     pub slots: SlotSet,
     holder: Holder,
+    /// The answer to a `Fetch` that was sent ahead.
+    pub fetched: Option<Answer>,
 }
 
 enum Holder {
@@ -45,7 +47,7 @@ impl Part {
             }
             Route::Park | Route::Down => return None,
         };
-        let mut part = Self { group, slots: SlotSet::default(), holder };
+        let mut part = Self { group, slots: SlotSet::default(), holder, fetched: None };
         let Answer::Taken(slots) = part.ask(Step::Take { group, wanted }, shared).await? else { return None };
         Some(Self { slots, ..part })
     }

@@ -7,17 +7,22 @@
 //!
 //! § A transaction can span slots only while one group serves them all. An image of all slots therefore replaces the
 //! other images, which keeps such transactions whole while the number of groups changes.
+//!
+//! The groups take turns in the file. An image that waited for all the others would release no memory meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
+use crate::collections::CollectTree;
 use crate::command::BackupError;
 use crate::files::indexes_field;
+use crate::ledger::Patience;
 use crate::rdb::file::{Checksum, Version, file_head, own_fields};
 use crate::server::backup::leader::{Answer, Step};
 use crate::server::backup::part::Part;
@@ -51,6 +56,11 @@ impl<'a> Backup<'a> {
             survey(part, unwanted, shared)
         }));
         let surveys = surveys.await?;
+        // From its first piece on, a leader watches for a reader that has stalled.
+        let fetches = parts.iter_mut().map(|part| part.ask(Step::Fetch, shared));
+        for (fetched, part) in join_all(fetches).await.into_iter().zip(&mut parts) {
+            part.fetched = Some(fetched.ok_or(BackupError::Lost(part.group.0))?);
+        }
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
         let indexes = indexes_field(shared.replication.settings.catalog().await.stored());
@@ -69,7 +79,11 @@ impl<'a> Backup<'a> {
         while piece.is_none()
             && let Some(part) = self.parts.last_mut()
         {
-            match part.ask(Step::Fetch, self.shared).await {
+            if part.fetched.is_none() {
+                part.fetched = part.ask(Step::Fetch, self.shared).await;
+            }
+            match part.fetched.take() {
+                Some(Answer::Piece(bytes)) if bytes.is_empty() => self.parts.rotate_right(1),
                 Some(Answer::Piece(bytes)) => piece = Some(bytes),
                 Some(Answer::End) => drop(self.parts.pop()),
                 Some(Answer::Taken(_) | Answer::Surveyed { .. }) | None => return Err(BackupError::Lost(part.group.0)),
@@ -85,9 +99,10 @@ impl<'a> Backup<'a> {
 async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, BackupError> {
     let (mut parts, mut retry) = (Vec::new(), Retry::new(shared));
     retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
+    let began = Instant::now();
     loop {
         let topology = shared.replication.replicas.topology();
-        let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect();
+        let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect_tree();
         let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, shared))).await;
         for part in taken.into_iter().flatten().filter(|part| !part.slots.is_empty()) {
             if part.slots == SlotSet::ALL {
@@ -97,7 +112,11 @@ async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, 
             parts.push(part);
         }
         let Some(slot) = missing.iter().next() else { return Ok(parts) };
-        retry.pause().await.map_err(|_| BackupError::NoLeader(topology.group_of(slot).0))?;
+        let is_abandoned =
+            !parts.is_empty() && shared.replication.replicas.ledger().abandons(began.elapsed(), Patience::Phase);
+        if is_abandoned || retry.pause().await.is_err() {
+            return Err(BackupError::NoLeader(topology.group_of(slot).0));
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! `pipeline/replica_reads.rs` collects the reads, and has their replicas confirmed.
 
 use crate::keyspace::Time;
+use crate::server::batch::large_reads::within_room;
 use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, LocalRead, Pass, RequestBatch, Task, read_from};
 use crate::server::client::ReplyLocation;
 
@@ -23,7 +24,9 @@ impl RequestBatch {
             };
             let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
             let read = group.read_confirmed(*confirmation, |keyspace, time| {
-                read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, pass.reply)
+                within_room(&args, pass.shared, pass.reply, |reply| {
+                    read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
+                })
             });
             match read {
                 Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },

@@ -9,8 +9,9 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::Target;
+use crate::group::{ChunkJob, ChunkOutcome, Group};
 use crate::protocol::Replies;
-use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
+use crate::raft;
 use crate::server::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::server::client::{ReplyLocation, Session};
 use crate::server::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::cluster::{GroupId, NodeId};
+use crate::command::WireError;
 use crate::protocol::Replies;
 use crate::server::batch::marking::recovered_response;
 use crate::server::batch::request_batch::{Pass, RequestBatch, Task};
@@ -25,13 +26,28 @@ pub struct Forwarded {
 
 impl RequestBatch {
     /// Sends all pending steps that are to be forwarded. Those whose node cannot be reached stay pending.
-    pub async fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
+    pub async fn forward(&mut self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
         let mut sent = Vec::new();
         for (node, purpose, steps) in self.divide_into_calls(pass) {
-            let Some(exchange) = Exchange::begin(node, purpose, pass.shared, pass.session).await else { continue };
-            let commands = steps.iter().map(|step| pass.requests.get(self.steps[*step].request, pass.bytes));
-            let exchange = exchange.send(Call::Batch, CallWriter::of(commands), pass.session);
-            sent.extend(exchange.map(|exchange| Forwarded { exchange, steps }));
+            let Some(mut exchange) = Exchange::begin(node, purpose, pass.shared, pass.session).await else { continue };
+            let args_of = |step: &usize| pass.requests.get(self.steps[*step].request, pass.bytes);
+            let commands = CallWriter::of(steps.iter().map(args_of));
+            let target = self.steps[steps[0]].task.target().expect("a forwarded step has a key");
+            match exchange.announce(commands.bytes(), Subject::KeySlot(target.key_slot), pass.shared).await {
+                Some(true) => {
+                    let exchange = exchange.send(Call::Batch, commands, pass.session);
+                    sent.extend(exchange.map(|exchange| Forwarded { exchange, steps }));
+                }
+                // The others stay pending.
+                Some(false) => {
+                    let largest = *steps.iter().max_by_key(|step| args_of(step).span()).expect("a call has a step");
+                    let start = pass.reply.len();
+                    WireError::NoMemoryLeft.reply(pass.reply);
+                    self.steps[largest].location = ReplyLocation::Own { start, end: pass.reply.len() };
+                    exchange.keep(pass.session);
+                }
+                None => (),
+            }
         }
         sent
     }

@@ -1,14 +1,51 @@
-//! Reads whose replies are large copies, and so need room under `maxmemory-clients` (`server/state/budget/`).
+//! Reads and writes whose replies are large copies, and so need room (`server/state/budget/`).
 
 use crate::command::{self, WireError};
-use crate::protocol::REPLY_BYTES_MAX;
+use crate::ledger::{ASKED_BYTES_MIN, Grant};
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
 use crate::server::client::{ReplyLocation, compute_reply};
+use crate::server::state::Shared;
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
+/// A read with fewer words is a job if its reply copies much. MGET and its kind are not.
+const METERED_WORDS_MIN: usize = 256;
+
+/// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
+#[inline]
+pub fn within_room<T>(args: &Args<'_>, shared: &Shared, reply: &mut Reply, run: impl FnOnce(&mut Reply) -> T) -> T {
+    let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN);
+    if is_metered {
+        reply.set_meter(shared.clients.budget.room.replies.clone());
+    }
+    let outcome = run(reply);
+    if is_metered && !reply.end_meter(start) {
+        WireError::NoMemoryLeft.reply(reply);
+    }
+    outcome
+}
 
 impl RequestBatch {
+    #[inline]
+    pub fn lists_much(&self) -> bool {
+        self.listed_bytes as u64 >= ASKED_BYTES_MIN
+    }
+
+    /// § Makes room for the replies of the batch's writes before they are proposed, since apply cannot wait. A write
+    /// with a very large reply is alone in its batch, and is refused if there is no room.
+    pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Grant> {
+        let grant = pass.shared.clients.budget.grant_listed(self.listed_bytes).await;
+        if let (None, [step]) = (&grant, &mut self.steps[..]) {
+            let (start, error) = (pass.reply.len(), WireError::NoMemoryLeft);
+            error.reply(pass.reply);
+            step.task = Task::Refused { row: step.task.row(), error };
+            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
+            self.loads.clear();
+        }
+        grant
+    }
+
     /// Runs a batch's first pass. Returns how many steps it ran.
     #[inline]
     pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {

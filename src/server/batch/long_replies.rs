@@ -96,10 +96,14 @@ impl RequestBatch {
     pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
         let LongReplies { sources, tails } = &mut self.long_replies;
         sources.iter_mut().for_each(|source| source.incoming.park(&source.channel));
-        pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum()).await;
+        let grant = pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum(), 1).await;
         for tail in tails {
             let (Source { channel, incoming, .. }, place) =
                 (&mut sources[tail.source], &mut self.steps[tail.step].location);
+            if grant.is_none() {
+                *place = ReplyLocation::Unknown;
+                continue;
+            }
             let mut reply = BytesMut::from(bytes_of(pass.reply, place, &self.buffers));
             let length = reply.len() + tail.bytes;
             *place = match (incoming.fill(&mut reply, length, channel).await, u32::try_from(length)) {

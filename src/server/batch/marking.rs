@@ -10,7 +10,7 @@
 use bytes::BytesMut;
 
 use crate::command::keys_of;
-use crate::raft::CallOutcome;
+use crate::group::CallOutcome;
 use crate::server::batch::request_batch::{Pass, RequestBatch, Step};
 use crate::server::client::ReplyLocation;
 use crate::server::leader::{Received, Remainder, Response};

@@ -7,8 +7,9 @@ use bytes::BytesMut;
 
 use crate::clock::Boottime;
 use crate::command::{self, Run, WireError};
+use crate::group::OUTCOME_BYTES_MAX;
 use crate::protocol::REPLY_BYTES_MAX;
-use crate::raft::{CHANNEL_BYTES_MAX, OUTCOME_BYTES_MAX};
+use crate::raft::CHANNEL_BYTES_MAX;
 use crate::server::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::server::client::ReplyLocation;
 use crate::server::dispatch::{Dispatch, dispatch_keyed, is_splittable};
@@ -43,7 +44,7 @@ async fn await_long_work(pass: &Pass<'_>) {
 impl RequestBatch {
     /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
     /// `whole_bytes_max` are left to be pulled.
-    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
+    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: impl Fn() -> usize) -> BatchReplies {
         // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.routes.version();
@@ -68,6 +69,7 @@ impl RequestBatch {
         if let Some(worked) = worked {
             self.note_forwarded_time(worked, pass);
         }
+        let _grant = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);
@@ -77,7 +79,7 @@ impl RequestBatch {
         let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
         let is_gathered =
             self.loads.iter().any(|load| load.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
-        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max });
+        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max() });
         self.clear();
         replies
     }

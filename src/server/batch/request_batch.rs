@@ -12,10 +12,12 @@ use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
 use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
+use crate::group::{Chunk, Confirmation, Cue, Group};
 use crate::keyspace::{Keyspace, Marking, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
-use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
+use crate::raft::{CHUNK_BYTES_MAX, LeaseGuard};
+use crate::server::batch::large_reads::within_room;
 use crate::server::batch::long_replies::LongReplies;
 use crate::server::client::{Cueing, ReplyLocation, Session};
 use crate::server::commands::{self, CommandContext};
@@ -33,6 +35,8 @@ const LATER_WORDS_MAX: usize = 256;
 /// A chunk's replies are all built at apply, where they cannot wait for the client. So the size of the collections that
 /// its writes return, divided by this, counts towards the chunk's size.
 const LISTED_PART: usize = 8;
+/// A write that returns more fills a batch by itself.
+const LISTED_ALONE_BYTES: usize = LISTED_PART * CHUNK_BYTES_MAX;
 /// The memory of more keys would leave the processor's cache before its turn.
 const WARMED_STEPS_MAX: usize = 128;
 
@@ -129,6 +133,8 @@ pub struct RequestBatch {
     /// Some step is, or was, for another node.
     pub has_forwarded: bool,
     pub has_trailing: bool,
+    /// About how large the replies of its writes will be.
+    pub listed_bytes: usize,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
     first_open_load: usize,
 }
@@ -170,6 +176,7 @@ impl RequestBatch {
         self.loads.clear();
         self.jobs.clear();
         self.buffers.clear();
+        self.listed_bytes = 0;
         (self.first_open_load, self.has_forwarded, self.has_trailing) = (0, false, false);
         if self.steps.capacity() > 128 {
             self.steps = Vec::new();
@@ -235,14 +242,13 @@ impl RequestBatch {
     pub fn execute(&mut self, steps: impl Iterator<Item = usize>, pass: &mut Pass<'_>) -> usize {
         let handles: SmallVec<[Arc<Group>; 4]> = self.loads.iter().map(|load| load.group.clone()).collect();
         let mut leases: SmallVec<[Lease<'_>; 4]> = self.loads.iter().map(|load| Lease::of(load.trust)).collect();
-        let mark = pass.reply.total_len();
+        let end = pass.reply.total_len() + pass.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let (mut ran, step_count, now) = (0, self.steps.len(), Boottime::now());
         let mut marking = pass.session.marking(pass.shared);
         let cueing = pass.session.cueing(pass.shared);
         for index in steps {
-            let full = pass.reply.total_len() - mark > LOCAL_BYTES_MAX || chunk_bytes > CHUNK_BYTES_MAX;
-            if full || later_words >= LATER_WORDS_MAX {
+            if pass.reply.total_len() > end || chunk_bytes > CHUNK_BYTES_MAX || later_words >= LATER_WORDS_MAX {
                 break;
             }
             ran += 1;
@@ -268,18 +274,20 @@ impl RequestBatch {
                 Task::Keyed { target, load } => {
                     let (load_index, load) = (*load, &mut self.loads[*load]);
                     let args = pass.requests.get(step.request, pass.bytes);
-                    let before = load.chunk.bytes();
-                    let words = args.len();
-                    if let Some(cueing) = &cueing {
-                        load.add_cues(cueing, target.row, &args);
+                    let (before, words) = (load.chunk.bytes(), args.len());
+                    let listed = command::listed_bytes(target.row, &args, load.group.keyspace(), load.database);
+                    if listed > LISTED_ALONE_BYTES && ran > 1 {
+                        ran -= 1;
+                        break;
                     }
+                    self.listed_bytes += if listed > 0 && command::is_listed_closely(target.row) { listed } else { 0 };
+                    cueing.iter().for_each(|cueing| load.add_cues(cueing, target.row, &args));
                     let keyed =
                         KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
-                    let lease = &mut leases[load_index];
-                    let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
-                    chunk_bytes += load.chunk.bytes() - before;
-                    chunk_bytes +=
-                        command::listed_bytes(target.row, &args, load.group.keyspace(), load.database) / LISTED_PART;
+                    let (group, lease) = (&handles[load_index], &mut leases[load_index]);
+                    let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
+                    let outcome = within_room(&args, pass.shared, pass.reply, run);
+                    chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {

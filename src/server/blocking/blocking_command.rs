@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::command::{AclError, Row, Target, WireError};
+use crate::group::BlockingRequest;
 use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::raft::BlockingRequest;
 use crate::server::blocking::waiter::{Ending, Waited, Waiter};
 use crate::server::client::{Output, Session};
 use crate::server::leader::{Attempt, Leader, Retry};

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::cluster::{GroupId, NodeId};
-use crate::command::WireError;
+use crate::command::{WireError, is_listed_closely, listed_bytes};
+use crate::group::{BlockingRequest, ChunkOutcome, Group, Waiting};
+use crate::ledger::ASKED_BYTES_MIN;
 use crate::protocol::{OwnedArgs, Reply, Requests};
-use crate::raft::{BlockingRequest, ChunkOutcome, Group, Waiting};
 use crate::replication::Route;
 use crate::server::client::{Output, Session, compute_reply};
 use crate::server::leader::{
@@ -74,6 +75,13 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
+        let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
+        let _grant = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {
+            let grant = Box::pin(shared.clients.budget.grant_listed(bytes)).await;
+            Some(grant.ok_or(WireError::NoMemoryLeft).map_err(refused)?)
+        } else {
+            None
+        };
         let mut waiting = group.begin_waiting_for(request.clone(), session.ticket, gone).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
             return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
@@ -102,11 +110,12 @@ impl<'g> Waiter<'g> {
                 () = output.closed() => (),
             }
         }
-        let exchange =
-            Exchange::begin_at_once(node, claim.group.map_or(Purpose::Read, Purpose::Write), shared, session);
-        let exchange = noting_close(exchange, output, || claim.note_gone(shared)).await;
-        let mut exchange =
-            exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Attempt::NotDone)?;
+        let purpose = claim.group.map_or(Purpose::Read, Purpose::Write);
+        let exchange = async {
+            let exchange = Exchange::begin_at_once(node, purpose, shared, session).await?;
+            exchange.offer(Call::Block, command, Subject::KeySlot(target.key_slot), shared, session).await
+        };
+        let mut exchange = noting_close(exchange, output, || claim.note_gone(shared)).await.ok_or(Attempt::NotDone)?;
         shared.stats.node.forwarded_requests.increment(1);
         let sender = exchange.sender().clone();
         let withdraw = || {
@@ -220,9 +229,9 @@ async fn attempt_of_outcome(
                 .await
                 .map_or(Attempt::Unknown, |mut reply| Attempt::Done(Waited::Served(reply.take())))
         }
-        ChunkOutcome::Replied { entry, replies, .. } if !replies.is_empty() => {
+        ChunkOutcome::Replied { entry, mut replies, .. } if !replies.is_empty() => {
             session.note_answer(group.id(), entry);
-            let mut bytes = BytesMut::new();
+            let mut bytes = replies.take_whole().unwrap_or_default();
             replies.append_to(&mut bytes, 0..replies.bytes().len());
             Attempt::Done(Waited::Served(bytes))
         }

@@ -1,5 +1,5 @@
 //! Logs who has emptied or swapped a database. Each group's leader logs the time that `kvorum backup --until` needs,
-//! because this node's clock may differ from the group's (`raft/state_machine/apply.rs`).
+//! because this node's clock may differ from the group's (`group/state_machine/apply.rs`).
 
 use crate::command::Row;
 use crate::server::client::session::Session;

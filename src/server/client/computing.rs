@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::command::WireError;
 use crate::protocol::Reply;
 use crate::raft;
 use crate::server::client::session::Session;
 use crate::server::state::{Buffer, Meter, Shared};
 
-/// Builds a reply on another thread, once the node has room for replies.
+/// Builds a reply on another thread, once the node has room for replies. It is an error if memory runs out.
 ///
 /// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the limit.
 pub async fn compute_reply(
@@ -24,10 +25,12 @@ pub async fn compute_reply(
         }
     };
     let work = move || {
-        reply.set_meter(Some(Arc::new(Meter::new(client.clone()))));
+        reply.set_meter(Arc::new(Meter::new(client.clone())));
         write(&mut reply);
-        client.account.add(Buffer::Replies, reply.total_len());
-        reply.set_meter(None);
+        client.account.add(Buffer::Replies, if reply.is_discarded() { 0 } else { reply.total_len() });
+        if !reply.end_meter(0) {
+            WireError::NoMemoryLeft.reply(&mut reply);
+        }
         drop(permit);
         reply
     };

@@ -22,6 +22,7 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::cluster::{Epoch, GroupId, Hints, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::protocol::{Protocol, Reply};
 use crate::server::state::Shared;
 use crate::slot::Slot;
@@ -51,12 +52,12 @@ pub async fn notify_clients(shared: Arc<Shared>) {
 struct Told {
     topology: Arc<Topology>,
     /// Slots of which they know that they move, and where they were then.
-    moving: BTreeMap<Slot, GroupId>,
+    moving: SortedMap<Slot, GroupId>,
 }
 
 impl Told {
     fn new(topology: Arc<Topology>) -> Self {
-        Self { topology, moving: BTreeMap::new() }
+        Self { topology, moving: SortedMap::new() }
     }
 
     /// What they are to be told of the topology as it is now.
@@ -65,9 +66,9 @@ impl Told {
         let moves = || now.moves().filter(|(_, moved)| moved.is_open());
         let fresh = moves().filter(|(id, _)| *id >= before.next_move()).map(|(_, moved)| moved.slot);
         let moved = Slot::all().filter(|slot| before.group_of(*slot) != now.group_of(*slot));
-        let begun: BTreeSet<Slot> = fresh.chain(moved).filter(|slot| !self.moving.contains_key(slot)).collect();
+        let begun: BTreeSet<Slot> = fresh.chain(moved).filter(|slot| !self.moving.contains_key(slot)).collect_tree();
         self.moving.extend(begun.iter().map(|slot| (*slot, before.group_of(*slot))));
-        let open: BTreeSet<Slot> = moves().map(|(_, moved)| moved.slot).collect();
+        let open: BTreeSet<Slot> = moves().map(|(_, moved)| moved.slot).collect_tree();
         let (moving, over) = std::mem::take(&mut self.moving).into_iter().partition(|(slot, _)| open.contains(slot));
         self.moving = moving;
         [migrating(begun, now.epoch()), migrated(over, &before, &now, hints)].into_iter().flatten().collect()
@@ -81,7 +82,7 @@ fn migrating(slots: BTreeSet<Slot>, epoch: Epoch) -> Option<Bytes> {
 }
 
 /// Slots that do not move any more, and where they were.
-fn migrated(over: BTreeMap<Slot, GroupId>, before: &Topology, now: &Topology, hints: &Hints) -> Option<Bytes> {
+fn migrated(over: SortedMap<Slot, GroupId>, before: &Topology, now: &Topology, hints: &Hints) -> Option<Bytes> {
     let mut moved: BTreeMap<(GroupId, GroupId), Vec<Slot>> = BTreeMap::new();
     for (slot, from) in over {
         moved.entry((from, now.group_of(slot))).or_default().push(slot);

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use crate::protocol::{Protocol, Reply};
 use crate::server::client::reply_locations::Rest;
 use crate::server::client::stream::WriteHalf;
-use crate::server::state::{Account, Activity, Buffer, Client, Mailbox, Shared};
+use crate::server::state::{Account, Activity, Buffer, Client, Mailbox, SOCKET_BYTES, Shared};
 
 /// Reply bytes that may wait on a node without `maxmemory-clients`, all connections together.
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -48,6 +48,9 @@ pub struct Output<'a> {
     pub written_bytes: u64,
     /// How many of `written_bytes` the account knows as progress.
     noted_bytes: u64,
+    /// `written_bytes` when other tasks last had their turn.
+    yielded_bytes: u64,
+    is_socket_limited: bool,
 }
 
 #[derive(Debug)]
@@ -80,6 +83,8 @@ impl<'a> Output<'a> {
             client,
             written_bytes: 0,
             noted_bytes: 0,
+            yielded_bytes: 0,
+            is_socket_limited: false,
         }
     }
 
@@ -159,6 +164,11 @@ impl<'a> Output<'a> {
 
     /// Sends what the socket takes without waiting; keeps the rest.
     pub fn send(&mut self) -> io::Result<()> {
+        // § The kernel would queue megabytes for each client that reads nothing, and charge them to the node's cgroup.
+        if !self.is_socket_limited && self.account().budget().room.is_tight() {
+            self.stream.limit_unsent(SOCKET_BYTES);
+            self.is_socket_limited = true;
+        }
         if self.waiting.is_empty() {
             if self.reply.is_empty() {
                 return Ok(());
@@ -167,7 +177,9 @@ impl<'a> Output<'a> {
             self.written_bytes += sent as u64;
             if sent == self.reply.len() {
                 self.reply.truncate(0);
-                if self.reply.buffer().capacity() > KEPT_BYTES_MAX {
+                let capacity = self.reply.buffer().capacity();
+                if capacity > SMALL_PART_BYTES && (capacity > KEPT_BYTES_MAX || self.account().budget().room.is_tight())
+                {
                     *self.reply.buffer_mut() = BytesMut::new();
                 }
                 return Ok(());
@@ -191,7 +203,14 @@ impl<'a> Output<'a> {
                 self.waiting = VecDeque::new();
             }
         }
+        let has_grown = self.waiting_bytes > self.counted;
         self.recount();
+        // § Small replies never wait, so very many clients that read nothing could pass the limit before their review.
+        let (budget, is_small) = (self.account().budget(), self.waiting_bytes <= SMALL_BYTES);
+        if has_grown && is_small && budget.is_exceeded() && budget.room.is_endangered_by(self.waiting_bytes) {
+            tracing::info!(client = %self.client.addr, "closing a client whose unread replies have no room");
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
         Ok(())
     }
 
@@ -254,15 +273,17 @@ impl<'a> Output<'a> {
 
     /// True if more replies may be made before the client has read some.
     pub fn has_room(&self, bytes_max: usize) -> bool {
-        self.waiting_bytes < ASSURED_BYTES || (self.waiting_bytes < bytes_max && self.node_has_room())
+        self.waiting_bytes < self.account().budget().part_bytes(ASSURED_BYTES)
+            || (self.waiting_bytes < bytes_max && self.node_has_room())
     }
 
     fn node_has_room(&self) -> bool {
         let budget = self.account().budget();
-        if budget.bytes_max() == usize::MAX || self.client.switches.no_evict.load(Ordering::Relaxed) {
-            return self.node_bytes.load(Ordering::Relaxed) < NODE_BYTES_MAX;
+        let is_within_cap = || self.node_bytes.load(Ordering::Relaxed) < NODE_BYTES_MAX;
+        if self.client.switches.no_evict.load(Ordering::Relaxed) {
+            return is_within_cap() && budget.bytes() <= budget.room.share_bytes();
         }
-        !budget.is_exceeded()
+        !budget.is_exceeded() && (budget.configured_bytes() < usize::MAX || is_within_cap())
     }
 
     /// Ends when the socket takes bytes again; never if nothing waits. Cancel-safe.
@@ -282,24 +303,30 @@ impl<'a> Output<'a> {
 
     /// Appends as much of a batch's replies as is made at a time; mostly all.
     pub fn append(&mut self, rest: &mut Rest<'_>) {
-        while !rest.is_empty() && self.reply.len() < PART_BYTES {
-            rest.append_next(self.reply.buffer_mut(), PART_BYTES);
+        let part_bytes = self.account().budget().part_bytes(PART_BYTES);
+        while !rest.is_empty() && self.reply.len() < part_bytes {
+            rest.append_next(self.reply.buffer_mut(), part_bytes);
         }
     }
 
     /// Appends the replies before the one with index `end`, a part at a time, and sends them on the way.
     pub async fn append_until(&mut self, rest: &mut Rest<'_>, end: usize, bytes_max: usize) -> io::Result<()> {
         while rest.appended_count() < end {
-            if self.reply.len() >= PART_BYTES {
+            let part_bytes = self.account().budget().part_bytes(PART_BYTES);
+            if self.reply.len() >= part_bytes {
                 self.pace(bytes_max).await?;
             }
-            rest.append_next(self.reply.buffer_mut(), PART_BYTES);
+            rest.append_next(self.reply.buffer_mut(), part_bytes);
         }
         Ok(())
     }
 
     /// Appends `bytes` without sending anything. Other tasks get their turn between the parts of a long copy.
-    pub async fn append_long(&mut self, bytes: &[u8]) {
+    pub async fn append_long(&mut self, bytes: BytesMut) {
+        if bytes.len() > SMALL_BYTES && self.reply.is_empty() {
+            *self.reply.buffer_mut() = bytes;
+            return;
+        }
         self.reply.buffer_mut().reserve(bytes.len());
         for part in bytes.chunks(SMALL_BYTES) {
             self.reply.append_raw(part);
@@ -334,7 +361,8 @@ impl<'a> Output<'a> {
     /// each part, which lets heartbeats, peers and other tasks run.
     pub async fn make_room(&mut self, bytes_max: usize) -> io::Result<()> {
         self.send()?;
-        if !self.waiting.is_empty() {
+        if !self.waiting.is_empty() || self.written_bytes >= self.yielded_bytes + PART_BYTES as u64 {
+            self.yielded_bytes = self.written_bytes;
             tokio::task::yield_now().await;
         }
         while !self.has_room(bytes_max) {
@@ -366,6 +394,8 @@ impl Drop for Output<'_> {
 /// hold a gigabyte, whatever the other limits are.
 pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
     let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
+    // Such a reply is copied as it grows, and once more when it is complete.
+    let left = left.min(shared.clients.budget.room.spare_bytes() / 2);
     left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 

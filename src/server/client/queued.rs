@@ -6,6 +6,7 @@
 use crate::command::{NodeCommand, Row, Run};
 use crate::protocol::{Args, OwnedArgs};
 use crate::raft;
+use crate::task;
 
 /// What a queued command or a watched key counts for beside its bytes, and what each word of a command does.
 pub(super) const OVERHEAD_BYTES: usize = 128;
@@ -70,12 +71,9 @@ impl std::ops::Deref for QueuedList {
 
 impl Drop for QueuedList {
     fn drop(&mut self) {
-        if self.bytes >= LONG_BYTES_MIN
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
+        if self.bytes >= LONG_BYTES_MIN {
             let commands = std::mem::take(&mut self.commands);
-            // Freeing has no result, so nothing has to join it.
-            runtime.spawn_blocking(move || drop(commands));
+            task::drop_elsewhere(commands);
         }
     }
 }

@@ -11,9 +11,10 @@ use crate::bootstrap::Callee;
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
 use crate::command::{AclError, Row};
+use crate::group::CallTicket;
 use crate::keyspace::Marking;
 use crate::protocol::{Args, Protocol};
-use crate::raft::{CallTicket, Channel};
+use crate::raft::Channel;
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::client::write_sampler::WriteSampler;
@@ -184,8 +185,16 @@ impl Session {
 
     /// The memory of the open transaction and the watched keys.
     pub fn transaction_bytes(&self) -> usize {
-        let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.commands().bytes());
-        queued + self.watched.as_deref().map_or(0, Watched::bytes)
+        self.queued_bytes() + self.watched.as_deref().map_or(0, Watched::bytes)
+    }
+
+    #[inline]
+    pub fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.commands().bytes())
+    }
+
+    pub fn has_queued_write(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.has_write)
     }
 
     /// Ends the client's watches. They stay in force at their leaders until the result is dropped.

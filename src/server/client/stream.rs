@@ -93,13 +93,17 @@ impl ReadHalf<'_> {
 
     /// True if bytes have arrived that were not read yet.
     pub fn has_unread(&self) -> bool {
+        matches!(self, Self::Tls(tls) if tls.has_decrypted()) || self.socket_bytes() > 0
+    }
+
+    /// The bytes that wait in the socket.
+    pub fn socket_bytes(&self) -> usize {
         let socket = match self {
             Self::Tcp(half) => half.as_ref().as_fd(),
             Self::Unix(half) => half.as_ref().as_fd(),
-            Self::Tls(tls) if tls.has_decrypted() => return true,
             Self::Tls(tls) => tls.socket().as_fd(),
         };
-        rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0)
+        rustix::io::ioctl_fionread(socket).map_or(0, |bytes| bytes as usize)
     }
 }
 
@@ -124,6 +128,20 @@ impl WriteHalf<'_> {
             Self::Tls(tls) => tls.try_write(bytes),
         }
     }
+
+    /// Limits what the kernel queues beyond the bytes in flight. A Unix socket queues little anyway.
+    #[cfg(target_os = "linux")]
+    pub fn limit_unsent(&self, bytes: usize) {
+        let socket = match self {
+            Self::Tcp(half) => half.as_ref().as_fd(),
+            Self::Unix(_) => return,
+            Self::Tls(tls) => tls.socket().as_fd(),
+        };
+        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes as u32);
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub fn limit_unsent(&self, _bytes: usize) {}
 
     /// Cancel-safe.
     pub async fn ready(&self, interest: Interest) -> io::Result<Ready> {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::command::{self, ClientCommand, Row, Run};
+use crate::group::{Cue, Observation};
 use crate::protocol::Args;
-use crate::raft::{Cue, Observation};
 use crate::server::client::session::Session;
 use crate::server::state::{Shared, TrackingMode};
 

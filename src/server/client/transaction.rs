@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use crate::acl::Permissions;
-use crate::command::{AclError, Row, TransactionError, WireError};
+use crate::command::{AclError, Flag, Row, TransactionError, WireError};
+use crate::group::Watch;
 use crate::protocol::Args;
-use crate::raft::{ChannelSender, Watch};
+use crate::raft::ChannelSender;
 use crate::server::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
 use crate::server::state::Client;
 use crate::slot::KeySlot;
@@ -26,6 +27,7 @@ pub struct Transaction {
     permissions: Arc<Permissions>,
     /// A command was refused, so EXEC runs nothing.
     is_aborted: bool,
+    pub(super) has_write: bool,
     /// CLIENT LIST shows the number of commands.
     client: Arc<Client>,
 }
@@ -33,7 +35,7 @@ pub struct Transaction {
 #[derive(Debug, Default)]
 pub struct Watched {
     /// Those on this node.
-    pub watches: Vec<Watch>,
+    pub watches: Vec<Arc<Watch>>,
     /// Those that other nodes hold, in remote sessions.
     remote: Vec<RemoteWatch>,
     /// The number of WATCH commands behind both.
@@ -68,7 +70,7 @@ impl Drop for RemoteWatch {
 impl Transaction {
     pub fn open(client: Arc<Client>, permissions: Arc<Permissions>) -> Self {
         client.switches.queued.store(1, Ordering::Relaxed);
-        Self { commands: QueuedList::default(), permissions, is_aborted: false, client }
+        Self { commands: QueuedList::default(), permissions, is_aborted: false, has_write: false, client }
     }
 
     pub fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
@@ -78,6 +80,7 @@ impl Transaction {
         if self.commands.bytes() + Queued::bytes_of(args) > TRANSACTION_BYTES_MAX {
             return Err(TransactionError::TooLarge.into());
         }
+        self.has_write |= row.has(Flag::Write);
         self.commands.push(Queued::new(row, args));
         self.client.switches.queued.store(self.commands.len() + 1, Ordering::Relaxed);
         Ok(())
@@ -135,6 +138,12 @@ impl Watched {
         self.count
     }
 
+    /// The watches of a remote session, for one attempt at its EXEC.
+    pub fn share(&self) -> Self {
+        let Self { count, key_slot, has_several_slots, .. } = *self;
+        Self { watches: self.watches.clone(), count, key_slot, has_several_slots, ..Self::default() }
+    }
+
     /// Whether all watches are on this node.
     pub fn is_local(&self) -> bool {
         self.remote.is_empty()
@@ -146,7 +155,7 @@ impl Watched {
     }
 
     pub fn add(&mut self, watch: Watch, keys: &[Bytes], database: u8) {
-        self.watches.push(watch);
+        self.watches.push(Arc::new(watch));
         self.add_keys(keys, database);
     }
 

@@ -1,13 +1,13 @@
 //! CONFIG: Redis's names for what a node was started with, and for parameters that tools set and Kvorum merely
 //! remembers.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::acl::UserFile;
 use crate::cluster::{CONFIG_LEVEL, Topology};
+use crate::collections::SortedMap;
 use crate::command::{ConfigCommand, WireError};
 use crate::config::{ConfigTable, Storage, Syntax};
 use crate::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
@@ -18,6 +18,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::lookups;
 use crate::server::state::Shared;
 use crate::server::stats::Baseline;
+use crate::task;
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -51,7 +52,7 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
 /// § An unknown name gives an empty map, never an error, because clients probe for parameters. A cluster-wide parameter
 /// shows the cluster's value, whatever this node was started with. A name is echoed as the client spelled it.
 fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &mut Reply) {
-    let mut found: BTreeMap<&'static str, (String, String)> = BTreeMap::new();
+    let mut found: SortedMap<&'static str, (String, String)> = SortedMap::new();
     for pattern in args.iter().skip(2).map(String::from_utf8_lossy) {
         let is_name = !pattern.contains(['[', '*', '?']);
         for (name, value) in parameters.get(&pattern) {
@@ -89,7 +90,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
     let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
     let shared = shared.clone();
     // In a task of its own, which finishes even if the client's connection is closed in between.
-    let setting = tokio::spawn(async move {
+    let setting = task::spawn(async move {
         if let Some(name) = cluster_wide.keys().next().cloned() {
             let failed = |error| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}");
             shared.replication.settings.configure(cluster_wide).await.map_err(failed)?;

@@ -2,8 +2,8 @@
 
 use crate::cluster::LinkState;
 use crate::command::WireError;
+use crate::group::FollowSource;
 use crate::protocol::Args;
-use crate::raft::FollowSource;
 use crate::replication::FollowChange;
 use crate::server::commands::context::CommandContext;
 use crate::server::state::Shared;

@@ -13,9 +13,10 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::cluster::GroupId;
+use crate::collections::CollectTree;
 use crate::command::WireError;
+use crate::group::{ChunkOutcome, Group};
 use crate::protocol::{Args, Protocol, Reply};
-use crate::raft::{ChunkOutcome, Group};
 use crate::random;
 use crate::server::client::{Flow, whole_reply_bytes_max};
 use crate::server::commands::across;
@@ -237,7 +238,7 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
             return refused(error);
         }
         if emptied.is_empty() {
-            departed = groups.iter().map(|group| (group.id(), group.departures())).collect();
+            departed = groups.iter().map(|group| (group.id(), group.departures())).collect_tree();
         }
         let is_left = |group: &&Arc<Group>| departed.contains_key(&group.id()) && !emptied.contains(&group.id());
         let submitted = groups.iter().filter(is_left).map(|group| empty(group, database, protocol));

@@ -45,7 +45,7 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
         }
         let Some(needed_bytes) = needed_bytes else { break found };
         drop(found);
-        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await;
+        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.check_again(row, args, shared)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
-use crate::raft::Group;
+use crate::group::Group;
 use crate::replication::Route;
 use crate::server::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
 use crate::server::per_group::ReadAllError;

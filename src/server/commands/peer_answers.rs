@@ -9,6 +9,7 @@ use crate::server::commands::info::traffic;
 use crate::server::commands::peer_questions::{Question, encode};
 use crate::server::commands::scripts::script_sharing;
 use crate::server::state::Shared;
+use crate::task::Spawn;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
 const LOADS_AT_ONCE: usize = 64;
@@ -34,6 +35,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared)),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::Traffic => encode(&traffic::traffic_here(&shared)),
+            Question::Commits => encode(&traffic::commits_here(&shared)),
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
             Question::SentinelPort { name } => {
                 encode(&shared.config.announced_sentinel_port().filter(|_| name == shared.config.sentinel_name))
@@ -51,7 +53,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                 while loads.try_join_next().is_some() {}
                 if loads.len() < LOADS_AT_ONCE {
                     let (flush_count, shared) = (scripts.flush_count(), shared.clone());
-                    loads.spawn(async move {
+                    loads.start(async move {
                         script_sharing::copy(start, holder, flush_count, &shared).await;
                         asked.reply.send(&encode(&shared.script_flushes.latest()));
                     });
@@ -62,7 +64,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                 while surveys.try_join_next().is_some() {}
                 if surveys.len() < SURVEYS_AT_ONCE {
                     let answering = survey.answer(shared.clone());
-                    surveys.spawn(async move { answering.await.map(|answer| asked.reply.send(&answer)) });
+                    surveys.start(async move { answering.await.map(|answer| asked.reply.send(&answer)) });
                 }
                 continue;
             }

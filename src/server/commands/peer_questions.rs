@@ -52,12 +52,16 @@ pub enum Question {
     SentinelPort { name: String },
     /// What the survey says. Also asked in cluster mode.
     Keys(Survey),
+    /// The commit times that belong to the samples of `Traffic`.
+    Commits,
 }
 
 impl Question {
     /// The feature level that the cluster must have before this is asked.
     fn level(&self) -> u16 {
-        if matches!(self, Self::Keys(_)) {
+        if matches!(self, Self::Commits) {
+            5
+        } else if matches!(self, Self::Keys(_)) {
             4
         } else if matches!(self, Self::SentinelPort { .. }) {
             3

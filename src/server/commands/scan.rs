@@ -23,9 +23,9 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::command::{FilterError, WireError, integer_argument};
+use crate::group::Group;
 use crate::keyspace::Keyspace;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
-use crate::raft::Group;
 use crate::server::client::whole_reply_bytes_max;
 use crate::server::commands::across::{self, ScanScope};
 use crate::server::commands::cluster::parse_key_slot;

@@ -1,11 +1,11 @@
-//! WATCH and UNWATCH. A watch lives on the leader of its keys' group; see `raft/group/watching.rs`.
+//! WATCH and UNWATCH. A watch lives on the leader of its keys' group; see `group/replica/watching.rs`.
 
 use bytes::Bytes;
 
 use crate::cluster::NodeId;
 use crate::command::{WireError, table};
+use crate::group::Group;
 use crate::protocol::{Args, OwnedArgs};
-use crate::raft::Group;
 use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
@@ -37,10 +37,8 @@ pub async fn watch_here(group: &Group, keys: &[Bytes], session: &mut Session) ->
 async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> bool {
     let Some(exchange) = Exchange::begin(node, Purpose::Read, shared, session).await else { return false };
     let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
-    let Some(exchange) = exchange.send(Call::Watch, CallWriter::of([words.args()].into_iter()), session) else {
-        return false;
-    };
-    let subject = Subject::KeySlot(KeySlot::of_key(&keys[0]));
+    let (words, subject) = (CallWriter::of([words.args()].into_iter()), Subject::KeySlot(KeySlot::of_key(&keys[0])));
+    let Some(exchange) = exchange.offer(Call::Watch, words, subject, shared, session).await else { return false };
     let (_, Response::Replied { .. }) = exchange.complete([subject].into_iter(), shared, session).await else {
         return false;
     };

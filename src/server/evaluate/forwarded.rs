@@ -11,6 +11,9 @@ use crate::server::evaluate::request::{Answer, Request, Routable, Series, Work};
 use crate::server::leader::{Call, CallWriter, read_commands};
 use crate::slot::KeySlot;
 
+/// Room for what a response appends to its answers.
+const TRAILER_BYTES: usize = 64;
+
 /// What a request is beside its commands.
 #[derive(Debug, Serialize, Deserialize)]
 struct Outline {
@@ -40,12 +43,12 @@ pub fn encode_requests(series: &Series) -> (Call, CallWriter) {
     (call, CallWriter::of(series.all().flat_map(Request::commands).map(|command| command.args.args())))
 }
 
-/// Takes `watched` if the first request needs it. `None` if the call is damaged, or names a command that is unknown
+/// Gives `watched` to a request that needs it. `None` if the call is damaged, or names a command that is unknown
 /// here.
 pub fn decode_requests(
     outlines: &Bytes,
     data: &[u8],
-    watched: &mut Option<Box<Watched>>,
+    mut watched: Option<Box<Watched>>,
 ) -> Option<Result<Vec<Request>, WatchLost>> {
     let mut commands = Requests::default();
     read_commands(data, &mut commands)?;
@@ -81,7 +84,10 @@ pub fn decode_requests(
 }
 
 pub fn encode_answers(answers: &[Answer]) -> Bytes {
-    postcard::to_stdvec(answers).expect("an answer holds nothing that postcard cannot encode").into()
+    // A buffer that grew would hold a long reply several times.
+    let bytes = postcard::experimental::serialized_size(answers).unwrap_or(0);
+    let encoded = postcard::to_io(answers, Vec::with_capacity(bytes + TRAILER_BYTES));
+    encoded.expect("an answer holds nothing that postcard cannot encode").into()
 }
 
 /// `None` if they are damaged, or do not fit the requests.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use crate::cluster::{GroupId, NodeId};
+use crate::command::WireError;
+use crate::group::{CallId, CallOutcome};
 use crate::planted::{self, Bug};
 use crate::protocol::Reply;
-use crate::raft::{CallId, CallOutcome};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
 use crate::server::evaluate::note::{Note, answers_of};
@@ -34,13 +35,18 @@ impl Forwarded {
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
         let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
-        let exchange = Exchange::begin(node, purpose, shared, session).await.ok_or(Attempt::NotDone)?;
+        let mut exchange = Exchange::begin(node, purpose, shared, session).await.ok_or(Attempt::NotDone)?;
         // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
         if series.requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
             && !planted::is(Bug::WatchOutlivesRemoteSession)
         {
             exchange.keep(session);
             return Err(Attempt::Done(vec![answer_with(session, Reply::null_array)]));
+        }
+        // Only a pipeline's first request can be very large: any other has arrived within one read.
+        if !exchange.announce(series.bytes(), Subject::Group(group), shared).await.ok_or(Attempt::NotDone)? {
+            exchange.keep(session);
+            return Err(Attempt::Done(vec![answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))]));
         }
         let sent = series.clone();
         let encoded = offload_if_long(series.bytes(), move || encode_requests(&sent)).await;

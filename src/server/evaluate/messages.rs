@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::{ChannelKind, WireError};
+use crate::group::Evaluation;
 use crate::protocol::{Args, Reply};
-use crate::raft::Evaluation;
 use crate::server::evaluate::request::{Answer, Caller, Message};
 use crate::server::evaluate::run::Running;
 use crate::server::pubsub;

@@ -1,4 +1,4 @@
-//! Running transactions and scripts on an evaluation (`raft/proposal/evaluation.rs`).
+//! Running transactions and scripts on an evaluation (`group/proposal/evaluation.rs`).
 //!
 //! | file | holds |
 //! |---|---|

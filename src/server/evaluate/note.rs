@@ -1,11 +1,12 @@
-//! What a leader logs of forwarded transactions and scripts, so that their answers can be recovered (`raft/outcomes/`).
+//! What a leader logs of forwarded transactions and scripts, so that their answers can be recovered
+//! (`group/outcomes/`).
 //!
 //! The marker's note is a [`Note`], encoded by postcard. Statistics are left out.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{CallId, OUTCOME_BYTES_MAX};
+use crate::group::{CallId, OUTCOME_BYTES_MAX};
 use crate::server::evaluate::request::{Answer, Message, Piece};
 use crate::server::state::MessageId;
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::clock::{Boottime, Timestamp};
+use crate::group::{Chunk, ChunkOutcome, Group};
 use crate::protocol::{Protocol, Replies, Reply};
-use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::server::client::{Queued, Session};
 use crate::server::evaluate::note::Note;
 use crate::server::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};

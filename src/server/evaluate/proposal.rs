@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cluster::GroupId;
+use crate::group::{ChunkOutcome, Group, Reach};
 use crate::protocol::Reply;
-use crate::raft::{ChunkOutcome, Group, Reach};
 use crate::server::client::Session;
 use crate::server::evaluate::planned::{planned_count, propose_planned};
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Series};
@@ -23,6 +23,12 @@ pub struct Proposed {
     attempt: Attempt<Vec<Answer>>,
     /// The entry that has answered it, if it was logged.
     entry: Option<(GroupId, u64)>,
+}
+
+/// One evaluation. A request that has overrun its time or its memory is submitted again at once.
+struct Try {
+    may_be_brief: bool,
+    has_overrun: bool,
 }
 
 impl Proposed {
@@ -46,11 +52,12 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
     // A monitor would see the commands of a request that overruns twice.
     let mut may_be_brief = !shared.monitors.is_in_use() && !series.all().any(Request::is_barrier);
     while matches!(attempt, Attempt::NotDone) {
-        let was_brief = may_be_brief;
-        attempt = evaluate(group, series, &mut may_be_brief, &mut entry, shared, session).await;
+        let mut try_once = Try { may_be_brief, has_overrun: false };
+        attempt = evaluate(group, series, &mut try_once, &mut entry, shared, session).await;
+        may_be_brief &= !try_once.has_overrun;
         // An evaluation whose reply had no room was discarded too.
         if matches!(attempt, Attempt::NotDone)
-            && !(session.client.account.reserve_deferred().await || was_brief != may_be_brief)
+            && !(session.client.account.reserve_deferred().await || try_once.has_overrun)
         {
             break;
         }
@@ -58,11 +65,11 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
     Proposed { attempt, entry: entry.map(|entry| (group.id(), entry)) }
 }
 
-/// Clears `may_be_brief` if a request has overrun, and sets `logged` if an entry has answered.
+/// Sets `logged` if an entry has answered.
 async fn evaluate(
     group: &Arc<Group>,
     series: &Arc<Series>,
-    may_be_brief: &mut bool,
+    try_once: &mut Try,
     logged: &mut Option<u64>,
     shared: &Arc<Shared>,
     session: &Session,
@@ -87,7 +94,7 @@ async fn evaluate(
     chunk.follows = session.answered_by(group.id());
     chunk.trace = session.sampler.trace_chunk();
     chunk.mark(session.ticket, Bytes::new);
-    chunk.describe_requests(series.clone(), *may_be_brief);
+    chunk.describe_requests(series.clone(), try_once.may_be_brief);
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, .. } => *logged = Some(entry),
         ChunkOutcome::Unlogged { leadership } if group.confirms_unlogged(leadership).await => (),
@@ -97,7 +104,7 @@ async fn evaluate(
         ChunkOutcome::Unknown => return Attempt::Unknown,
     }
     let (answers, has_overrun) = answers.try_recv().unwrap_or_default();
-    *may_be_brief &= !has_overrun;
+    try_once.has_overrun = has_overrun;
     if answers.is_empty() { Attempt::NotDone } else { Attempt::Done(answers) }
 }
 

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::Permissions;
 use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run, keys_of};
+use crate::group::CallId;
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
-use crate::raft::CallId;
 use crate::server::client::{Cueing, Queued, QueuedList, Watched};
 use crate::server::evaluate::tally::Tally;
 use crate::server::state::{Client, MessageId, Shared};

@@ -6,9 +6,9 @@ use crate::clock::Boottime;
 use crate::command::{
     ChannelKind, Flag, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument,
 };
+use crate::group::{Evaluation, Group};
 use crate::keyspace::NotOwned;
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
-use crate::raft::{Evaluation, Group};
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
 use crate::script::{Origin, Stop};
 use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::note::Note;
@@ -140,6 +140,12 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         Work::Command(command) => running.plain(command, &mut reply),
     };
     let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
+    // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
+    // shares with the keyspace cost one more copy.
+    let copied_bytes = if reply.total_len() > reply.len() { 2 * reply_bytes } else { reply_bytes };
+    let has_room = || reply_bytes <= BRIEF_BYTES_MAX || caller.shared.clients.budget.room.replies.add(copied_bytes);
+    let result =
+        result.and_then(|()| if has_room() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
     let result =
         result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
     let Running { place, mut pieces, mut messages, tally, .. } = running;
@@ -167,7 +173,13 @@ impl Running<'_, '_> {
         watched: Option<&Watched>,
         reply: &mut Reply,
     ) -> Result<(), Interruption> {
-        let steps: Vec<Step> = commands.iter().map(|command| self.check(command)).collect::<Result<_, _>>()?;
+        let mut steps: Vec<Step> = commands.iter().map(|command| self.check(command)).collect::<Result<_, _>>()?;
+        // Without keys, the connection publishes in turn with its other commands, such as SUBSCRIBE. § It first sends
+        // the messages of scripts, so a PUBLISH ahead of a script has to go with those.
+        if self.place.is_none() {
+            let last = steps.iter_mut().rev().take_while(|step| !matches!(step, Step::Script));
+            last.filter(|step| matches!(step, Step::Publish(_))).for_each(|step| *step = Step::AfterCommit);
+        }
         if let Some(watched) = watched
             && !self.holds(watched)?
         {
@@ -231,6 +243,22 @@ impl Running<'_, '_> {
         if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
     }
 
+    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for a request that writes.
+    fn lack_of(&mut self, bytes: usize) -> Interruption {
+        let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
+        let waits = writing.is_some_and(|place| place.evaluation.awaits_more_than(bytes as u64));
+        if waits { Interruption::Reroute } else { self.lack_of_memory() }
+    }
+
+    /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
+    pub fn lack_of_memory(&self) -> Interruption {
+        if self.caller.client.account.defer() {
+            Interruption::Reroute
+        } else {
+            Interruption::Refused(WireError::NoMemoryLeft)
+        }
+    }
+
     pub fn is_brief(&self) -> bool {
         self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
     }
@@ -249,7 +277,7 @@ impl Running<'_, '_> {
                 return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
             }
             Run::Node(NodeCommand::Eval(_)) => true,
-            Run::Node(NodeCommand::Publish(kind)) if self.place.is_some() => {
+            Run::Node(NodeCommand::Publish(kind)) => {
                 return self.check_turn_to_publish().map(|()| Step::Publish(kind));
             }
             Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
@@ -320,7 +348,12 @@ impl Running<'_, '_> {
             return Err(Interruption::Refused(WireError::OutOfMemory));
         }
         let first_op = evaluation.op_count();
-        evaluation.run(target, args, (self.database, self.caller.marking), reply).map_err(|error| {
+        reply.set_meter(self.caller.shared.clients.budget.room.replies.clone());
+        let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
+        if !reply.end_meter(0) {
+            return Err(self.lack_of_memory());
+        }
+        ran.map_err(|error| {
             if evaluation.take_refusal() { Interruption::Refused(WireError::NoMemoryLeft) } else { error.into() }
         })?;
         if let Some(cueing) = self.cueing {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use smallvec::SmallVec;
 
-use crate::clock::Boottime;
+use crate::clock::{Boottime, ProcessorLimit};
 use crate::command::{
     self, AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
+use crate::group::Group;
 use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::raft::Group;
-use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
+use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Scripts, Stop};
 use crate::server::client::Session;
 use crate::server::commands::{self, CommandContext};
 use crate::server::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
@@ -27,7 +27,7 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 struct ScriptHost<'r, 'a, 'e> {
     running: &'r mut Running<'a, 'e>,
     registered: RunningScript,
-    deadline: Boottime,
+    time_limit: ProcessorLimit,
     is_read_only: bool,
     /// Commands are not refused for lack of memory. As in Redis, that holds from the script's first write on.
     ignores_oom: bool,
@@ -35,9 +35,10 @@ struct ScriptHost<'r, 'a, 'e> {
     bytes_max: u64,
     growth_before: u64,
     message_bytes: u64,
+    message_bytes_max: u64,
     /// The last error reply to one of its commands, which is not counted yet.
     last_error: Option<Vec<u8>>,
-    /// The reason behind `Stop::Abandoned`.
+    /// Why the host has stopped the script.
     interruption: Option<Interruption>,
 }
 
@@ -59,21 +60,24 @@ impl Running<'_, '_> {
             return Ok(());
         }
         let is_brief = self.is_brief();
-        let (time_limit_ms, memory_bytes) = {
+        let (time_limit_ms, configured_bytes) = {
             let tunables = shared.parameters.tunables();
             (
                 tunables.script_time_limit_ms,
                 tunables.script_memory_limit.min(if is_brief { BRIEF_BYTES_MAX } else { usize::MAX }),
             )
         };
+        let grant = (!is_brief).then(|| shared.scripts.grant_heap(configured_bytes));
+        let memory_bytes = grant.as_ref().map_or(configured_bytes, |grant| grant.bytes() as usize);
         let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
         let (keys, arguments) = words.split_at(command::keys_of(row, args).count());
         let mut host = ScriptHost {
             registered: shared.running_scripts.begin(&program, args),
-            deadline: Boottime::now().saturating_add(Duration::from_millis(time_limit_ms)),
+            time_limit: ProcessorLimit::new(Duration::from_millis(time_limit_ms)),
             is_read_only: flags.no_writes || row.has(Flag::Readonly),
             ignores_oom: flags.is_declared,
-            bytes_max: memory_bytes as u64,
+            bytes_max: configured_bytes as u64,
+            message_bytes_max: memory_bytes as u64,
             growth_before: self.growth_bytes(),
             message_bytes: 0,
             last_error: None,
@@ -95,6 +99,11 @@ impl Running<'_, '_> {
         self.database = database;
         if result == Err(Stop::MemoryLimit) {
             self.begin_long_work()?;
+            if memory_bytes < configured_bytes && interruption.is_none() {
+                let free_bytes = Scripts::free_bytes_for_heap(memory_bytes);
+                let waits = self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(free_bytes));
+                return Err(if waits { Interruption::Reroute } else { self.lack_of_memory() });
+            }
         }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
     }
@@ -180,7 +189,11 @@ impl Host for ScriptHost<'_, '_, '_> {
             self.running.tally.count_error(&earlier);
         }
         let written_bytes = self.running.growth_bytes().saturating_sub(self.growth_before);
-        if written_bytes + self.message_bytes > self.bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
+        if written_bytes + self.message_bytes > self.bytes_max {
+            self.interruption = Some(Interruption::Stopped(Stop::MemoryLimit));
+            return Err(Stop::MemoryLimit);
+        }
+        if self.message_bytes > self.message_bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
     }
 
     fn permission(&mut self, args: &Args<'_>) -> Permission {
@@ -201,7 +214,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         // No time passes within a step of a simulation, so there a script has time for a hundred polls.
         #[cfg(test)]
         if crate::clock::simulated::clocks().is_some() {
-            self.deadline = Boottime(self.deadline.0.saturating_sub(50_000_000));
+            self.time_limit.spend(Duration::from_millis(50));
         }
         let now = Boottime::now();
         let is_over =
@@ -210,7 +223,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Err(self.interrupt(Interruption::Reroute))
         } else if self.registered.is_killed() {
             Err(Stop::Killed)
-        } else if now >= self.deadline {
+        } else if self.time_limit.is_reached(now) {
             Err(Stop::TimeLimit)
         } else {
             Ok(())

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::command::keys_of;
-use crate::raft::{Evaluation, Group};
+use crate::group::{Evaluation, Group};
 use crate::server::evaluate::request::{Request, Series};
 
 pub struct WaitersTurn {

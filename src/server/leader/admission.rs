@@ -1,8 +1,8 @@
 //! Where a command's keys lie, and whether their group can take the command now. Hot path.
 
 use crate::command::{self, Row, Target, WireError};
+use crate::group::Group;
 use crate::protocol::Args;
-use crate::raft::Group;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 

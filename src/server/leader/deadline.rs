@@ -1,7 +1,7 @@
 //! How long a request may go on looking for a leader before it gets CLUSTERDOWN: `--park-ms-max`.
 //!
-//! § The time that a request spends behind a leader's long work does not count. `raft/group/liveness.rs` has the same
-//! rule for the wait for an outcome.
+//! § The time that a request spends behind a leader's long work does not count. `group/replica/liveness.rs` has the
+//! same rule for the wait for an outcome.
 
 use std::time::Duration;
 

@@ -8,21 +8,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::cluster::{GroupId, NodeId};
+use crate::group::{CallTicket, Finding, TICKET_LEVEL};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
-use crate::raft::{CallTicket, Channel, ChannelSender, Finding, TICKET_LEVEL};
+use crate::raft::{Channel, ChannelLoad, ChannelSender};
 use crate::server::client::Session;
 use crate::server::leader::inquiry::{inquire, is_exact};
 use crate::server::leader::line::{Line, Received};
-use crate::server::leader::messages::{Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
+use crate::server::leader::messages::{
+    ANNOUNCE_LEVEL, Call, CallHead, CallWriter, Response, Terms, Written, seal_extended,
+};
 use crate::server::leader::route::Subject;
 use crate::server::state::{Client, IssuedTicket, Shared};
 
 /// A leader that has handed over responds within this time, which saves the inquiry.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(50);
+/// The unannounced calls that any leader bears from one origin.
+const UNANNOUNCED_BYTES_MIN: usize = 64 << 10;
 
 /// A call that is under way. It holds one of the session's channels.
 #[derive(Debug)]
@@ -33,7 +38,12 @@ pub struct Exchange {
     issued: Option<IssuedTicket>,
     /// The origin no longer waits for the leader's response.
     is_lost: bool,
+    unannounced: Option<Unannounced>,
 }
+
+/// A call's bytes, which count in the load until this is dropped.
+#[derive(Debug)]
+struct Unannounced(Arc<ChannelLoad>, usize);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -59,7 +69,8 @@ impl Exchange {
     /// Like [`Self::begin`], for a caller that has waited for the departures itself.
     pub async fn begin_at_once(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
         session.last_forwarded = None;
-        let mut exchange = Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false };
+        let mut exchange =
+            Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false, unannounced: None };
         if let Purpose::Write(group) = purpose {
             exchange.issued = shared.tickets.issue(group, node);
             if exchange.issued.is_none() && shared.replication.replicas.topology().level() >= TICKET_LEVEL {
@@ -72,18 +83,61 @@ impl Exchange {
     /// Every response to a write brings a floor, so only the first write after a pause needs this round trip.
     async fn fetch_ticket(&mut self, group: GroupId, shared: &Shared) -> Option<()> {
         let node = self.line.node;
-        self.line.ask(Call::Floor(group))?;
-        let received = tokio::select! {
-            biased;
-            received = self.line.receive(shared) => received?,
-            () = Subject::all_left([Subject::Group(group)].into_iter(), node, shared) => return None,
+        let (_, Response::Floor(floor)) = self.ask(Call::Floor(group), Subject::Group(group), shared).await? else {
+            return None;
         };
-        let ((_, Response::Floor(floor)), _) = received else { return None };
         if let Some(floor) = floor {
             shared.tickets.learn_floor(group, node, floor);
             self.issued = Some(shared.tickets.issue(group, node)?);
         }
         Some(())
+    }
+
+    /// Whether the leader has memory for a call of `bytes`; `None` if it no longer leads. § A leader cannot leave a
+    /// call in its socket, as it does a client's request, because heartbeats come the same way. So it allows each
+    /// origin some bytes of calls, and is asked before any call beyond them is sent.
+    pub async fn announce(&mut self, bytes: usize, subject: Subject, shared: &Shared) -> Option<bool> {
+        if bytes < ChannelLoad::COUNTED_BYTES_MIN || !self.line.channel.carries(ANNOUNCE_LEVEL) {
+            return Some(true);
+        }
+        let load = self.line.channel.load().clone();
+        let bytes_max = load.call_bytes_max.load(Ordering::Relaxed).max(UNANNOUNCED_BYTES_MIN);
+        if load.call_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max {
+            self.unannounced = Some(Unannounced(load, bytes));
+            return Some(true);
+        }
+        load.call_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let call = Call::Announce { bytes, is_write: matches!(self.purpose, Purpose::Write(_)) };
+        let (mut data, Response::Replied { .. }) = Box::pin(self.ask(call, subject, shared)).await? else {
+            return None;
+        };
+        let Ok(bytes_max) = data.try_get_u64_le() else { return Some(false) };
+        load.call_bytes_max.store(usize::try_from(bytes_max).ok()?, Ordering::Relaxed);
+        Some(true)
+    }
+
+    /// Announces a call if need be, and sends it. `None` if it was not sent.
+    pub async fn offer(
+        mut self,
+        call: Call,
+        commands: CallWriter,
+        subject: Subject,
+        shared: &Shared,
+        session: &Session,
+    ) -> Option<Self> {
+        self.announce(commands.bytes(), subject, shared).await.filter(|has_room| *has_room)?;
+        self.send(call, commands, session)
+    }
+
+    /// Makes a call that prepares the actual one.
+    async fn ask(&mut self, call: Call, subject: Subject, shared: &Shared) -> Option<Received> {
+        let node = self.line.node;
+        self.line.ask(call)?;
+        tokio::select! {
+            biased;
+            received = self.line.receive(shared) => Some(received?.0),
+            () = Subject::all_left([subject].into_iter(), node, shared) => None,
+        }
     }
 
     /// Identifies the remote session.
@@ -130,6 +184,7 @@ impl Exchange {
                 arrival = self.line.arrival() => arrival.ok_or(None),
                 () = Subject::all_left(subjects.clone(), node, shared) => Box::pin(self.await_former_leader(shared)).await,
             };
+            drop(self.unannounced.take());
             if let Err(found) = arrival {
                 self.is_lost = true;
                 let Some(found) = found else { break };
@@ -219,6 +274,12 @@ impl Exchange {
     /// Gives the channel back to the session. § No response must be outstanding.
     pub fn keep(self, session: &mut Session) {
         session.channels.push(self.into_channel());
+    }
+}
+
+impl Drop for Unannounced {
+    fn drop(&mut self) {
+        self.0.call_bytes.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 

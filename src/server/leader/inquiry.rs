@@ -1,4 +1,4 @@
-//! Finds out what has become of a forwarded write whose response was lost. `raft/outcomes/` has the replicas' side.
+//! Finds out what has become of a forwarded write whose response was lost. `group/outcomes/` has the replicas' side.
 //!
 //! The origin asks the leader of the group that the call was meant for, even if the call's slots have moved since. If
 //! that leader cannot tell, the group's other replicas are asked. Asking changes no key, so it can be repeated freely.
@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::NodeId;
-use crate::raft::{CallTicket, Finding, OUTCOME_WAIT_MAX};
+use crate::group::{CallTicket, Finding, OUTCOME_WAIT_MAX};
 use crate::replication::Route;
 use crate::server::leader::deadline::{Deadline, route_group_after_long_work};
 use crate::server::leader::line::Line;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::cluster::NodeId;
-use crate::raft::{Channel, Floor};
+use crate::group::Floor;
+use crate::raft::Channel;
 use crate::server::client::Session;
 use crate::server::leader::incoming::Incoming;
 use crate::server::leader::messages::{Call, Opening, Response, seal, unseal, unseal_extended};
@@ -80,10 +81,14 @@ impl Line {
     async fn gather(&mut self, bytes: usize) -> Option<()> {
         let open = || Box::new((Incoming::open(bytes, &self.channel, &self.client), BytesMut::new()));
         let (incoming, data) = &mut **self.gathering.get_or_insert_with(open);
-        if data.capacity() == 0 {
+        let _grant = if data.capacity() == 0 {
             incoming.park(&self.channel);
-            self.client.account.admit(bytes).await;
-        }
+            // Answers are decoded, and then appended to the client's output.
+            let is_evaluated = matches!(unseal(self.arrived.as_ref()?.0.clone())?.1, Response::Evaluated { .. });
+            Some(self.client.account.admit(bytes, if is_evaluated { 3 } else { 1 }).await?)
+        } else {
+            None
+        };
         incoming.fill(data, bytes, &mut self.channel).await?;
         let ((_, data), (announced, (_, mark), floor)) = (*self.gathering.take()?, self.arrived.take()?);
         self.arrived = Some((data.freeze(), (unseal(announced)?.1, mark), floor));

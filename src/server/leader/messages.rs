@@ -21,14 +21,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::GroupId;
+use crate::group::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
 use crate::protocol::{ArgRange, Args, Requests};
-use crate::raft::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
 use crate::server::client::SessionTracking;
 
 /// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
 pub const LONG_LEVEL: u16 = 3;
 /// The feature level of `Call::EvaluateMixed`.
 pub const MIXED_LEVEL: u16 = 4;
+/// The feature level of `Call::Announce`.
+pub const ANNOUNCE_LEVEL: u16 = 5;
 /// Replies beyond this size stay at the leader until the origin pulls them.
 pub const WHOLE_BYTES_MAX: usize = 512 << 10;
 /// Pieces are longer than a frame, so that the link lets small messages pass them.
@@ -91,6 +93,9 @@ pub enum Call {
     Inquire(Box<CallTicket>),
     /// Like `Evaluate`, and there may be plain commands among the requests. Only the first so many may publish.
     EvaluateMixed { outlines: Bytes, publishing_count: usize },
+    /// Asks for memory for the next call, which has this size. The response is `Replied`, and empty for a refusal.
+    /// Otherwise its data is a u64: the bytes of calls that the origin may have under way without asking.
+    Announce { bytes: usize, is_write: bool },
 }
 
 /// What an origin says about the rest of a long response. Only `Next` is answered.
@@ -170,6 +175,7 @@ impl Call {
             Self::Pull(_) => LONG_LEVEL,
             Self::Floor(_) | Self::Inquire(_) => TICKET_LEVEL,
             Self::EvaluateMixed { .. } => MIXED_LEVEL,
+            Self::Announce { .. } => ANNOUNCE_LEVEL,
         }
     }
 
@@ -207,6 +213,10 @@ impl CallWriter {
             }
         }
         Self(bytes)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.len()
     }
 
     pub fn into_data(self) -> BytesMut {

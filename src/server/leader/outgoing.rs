@@ -50,9 +50,10 @@ impl Outgoing {
             let Some(message) = message else { return self.flush(channel, &client.account).await };
             match unseal::<CallHead>(message)?.1.call {
                 Call::Pull(Pull::Next { bytes }) => {
+                    client.account.budget().wait_to_respond(channel).await;
                     let piece = self.next_piece(bytes.min(PIECE_BYTES_MAX));
                     client.account.note_progress(piece.len() as u64);
-                    channel.sender().send(piece);
+                    client.account.budget().respond(channel, piece);
                     activity = Activity::Paused;
                 }
                 Call::Pull(Pull::Park) => activity = Activity::Parked,
@@ -68,6 +69,7 @@ impl Outgoing {
                 | Call::Block
                 | Call::Group(_)
                 | Call::Backup
+                | Call::Announce { .. }
                 | Call::Floor(_)
                 | Call::Inquire(_) => {
                     return None;

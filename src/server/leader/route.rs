@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::{GroupId, NodeId};
 use crate::command::WireError;
+use crate::group::Group;
 use crate::planted::{self, Bug};
-use crate::raft::Group;
 use crate::replication::{Replication, Route};
 use crate::server::leader::deadline::Deadline;
 use crate::server::state::{Client, Shared};

@@ -28,23 +28,20 @@ use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
 use crate::server::net::input::Input;
 use crate::server::net::{handshake, size_limits};
 use crate::server::pipeline::Pipeline;
-use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
+use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, RequestGrant, Shared, Signal};
 use crate::server::stats::Verdict;
 
 /// Requests of one pipeline; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;
 /// Bytes read at a time; more once a client has filled this.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// The reserve of memory that every node keeps is enough for a smaller request.
-const CHECKED_BYTES_MIN: usize = 4 << 20;
-const READ_BYTES_MAX: usize = 64 << 10;
 /// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
 /// Replies to requests without AUTH that may wait for a full socket.
 const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
-/// A read buffer larger than this is given back when it is empty.
+/// See [`Connection::kept_bytes_max`].
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Beyond this, doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
@@ -80,7 +77,7 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
         buffer: BytesMut::new(),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
-        reservation: None,
+        grant: RequestGrant::new(&shared.large_requests, &registered.client.account),
         lacks_memory: false,
         unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
@@ -132,8 +129,8 @@ struct Connection<'a> {
     read_bytes: usize,
     /// Bytes of the largest pipeline so far: another of the kind may be given its memory at once.
     brought: usize,
-    /// Held from the start of a large request until it is answered.
-    reservation: Option<Reservation<'a>>,
+    /// Held from the start of a large request or transaction until it is answered.
+    grant: RequestGrant<'a>,
     /// The node has no memory for the request that is being read.
     lacks_memory: bool,
     /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
@@ -195,7 +192,9 @@ impl Connection<'_> {
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();
                     // Sending more is no progress for a client that leaves its replies unread.
-                    if account.bytes_in(Buffer::Requests) > 0 && self.output.waiting_bytes() == 0 {
+                    if (account.bytes_in(Buffer::Requests) > 0 || self.grant.is_held())
+                        && self.output.waiting_bytes() == 0
+                    {
                         account.note_progress(count as u64);
                     }
                     if self.answer().await? == Flow::Close {
@@ -244,30 +243,33 @@ impl Connection<'_> {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
         let has_room = self.output.has_room(output_bytes_max);
         let wanted = self.next_read_bytes();
-        let (shared, announced) = (self.shared, self.reader.wanted());
+        let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
+        let bytes = announced + queued_bytes;
+        let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
+        let need = (needs_grant && !self.grant.covers(bytes))
+            .then(|| size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session));
         let Session { client, notifications, .. } = &mut self.session;
         let read = async {
             if client.account.bytes_in(Buffer::Requests) > 0 {
                 let _served = client.account.enter(Activity::Served);
-                client.account.wait_for_room().await;
+                client.account.wait_to_read().await;
             }
-            if announced < LARGE_BYTES_MIN {
-                return fill(&mut self.input, &mut self.buffer, wanted).await;
-            }
-            if self.reservation.is_none() {
+            if let Some(need) = need.filter(|_| !self.lacks_memory) {
+                self.input.readable().await?;
                 let _served = client.account.enter(Activity::Served);
-                let reservation = shared.large_requests.reserve(announced).await;
-                self.lacks_memory =
-                    announced >= CHECKED_BYTES_MIN && !shared.replication.replicas.can_buffer(announced).await;
-                self.reservation = Some(reservation);
+                let has_arrived = || self.buffer.len() + self.input.unread_bytes() >= need.expected_bytes;
+                self.lacks_memory = !Box::pin(self.grant.ask(need, &has_arrived)).await;
             }
             if self.lacks_memory {
                 return fill(&mut self.input, &mut self.buffer, READ_BYTES_MIN).await;
             }
+            if announced < LARGE_BYTES_MIN && !(needs_grant && client.account.budget().room.is_tight()) {
+                return fill(&mut self.input, &mut self.buffer, wanted).await;
+            }
             if self.buffer.capacity() == self.buffer.len() {
                 self.buffer.reserve(wanted + READ_BYTES_MIN);
             }
-            // Little beyond the word's end: the next request has no reservation yet.
+            // Little beyond the word's end: the next request has no grant yet.
             let bytes_max = announced.saturating_sub(self.buffer.len()) + READ_BYTES_MIN;
             self.input.read_buf(&mut (&mut self.buffer).limit(bytes_max)).await
         };
@@ -287,9 +289,10 @@ impl Connection<'_> {
         let (before, awaited) = (self.buffer.len(), self.reader.wanted());
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
             || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
-            || self.reservation.is_some()
+            || awaited >= LARGE_BYTES_MIN
             || self.session.must_authenticate(self.shared)
             || !self.output.account().has_room()
+            || !self.output.account().budget().may_gather()
             || !self.input.has_unread()
         {
             return 0;
@@ -304,7 +307,10 @@ impl Connection<'_> {
 
     /// Answers all requests that are complete.
     async fn answer(&mut self) -> io::Result<Flow> {
-        self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { READ_BYTES_MAX } else { READ_BYTES_MIN };
+        self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { self.kept_bytes_max() } else { READ_BYTES_MIN };
+        if self.lacks_memory {
+            self.session.abort_transaction();
+        }
         loop {
             if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
                 return Ok(Flow::Close);
@@ -391,6 +397,11 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// The most that is read at a time, that needs no grant, and that an empty read buffer keeps.
+    fn kept_bytes_max(&self) -> usize {
+        if self.output.account().budget().room.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
+    }
+
     fn next_read_bytes(&self) -> usize {
         if self.session.must_authenticate(self.shared) {
             return READ_BYTES_UNAUTHENTICATED;
@@ -430,6 +441,9 @@ impl Connection<'_> {
         let client = self.session.client.clone();
         let _served = client.account.enter(Activity::Served);
         client.account.has_backlog.store(self.input.is_ahead(), Ordering::Relaxed);
+        if self.grant.is_held() {
+            self.grant.settle();
+        }
         let pipeline = Pipeline {
             shared: self.shared,
             session: &mut self.session,
@@ -467,12 +481,19 @@ impl Connection<'_> {
 
     fn consume(&mut self, bytes: usize) {
         self.brought = self.brought.max(bytes);
-        if bytes > 0 && self.reservation.take().is_some() {
+        if bytes > 0 {
             self.lacks_memory = false;
+            if self.grant.is_held() {
+                self.grant.finish(self.session.queued_bytes());
+            }
+        }
+        let rest_bytes = self.buffer.len() - bytes;
+        // The start of the next request would keep all of a large buffer alive.
+        if bytes > READ_BYTES_MIN && bytes > 2 * self.kept_bytes_max().max(rest_bytes) {
             self.buffer = BytesMut::from(&self.buffer[bytes..]);
         } else if bytes < self.buffer.len() {
             self.buffer.advance(bytes);
-        } else if self.buffer.capacity() > KEPT_BYTES_MAX {
+        } else if self.buffer.capacity() > READ_BYTES_MIN && self.buffer.capacity() > self.kept_bytes_max() {
             self.buffer = BytesMut::new();
         } else {
             self.buffer.clear();
@@ -526,9 +547,10 @@ impl Connection<'_> {
 ///
 /// § Memory grows with the bytes that have arrived. A large word at most doubles the buffer at each read, whatever
 /// length it announced. Its first read may be as large as what the connection has sent before (`brought`), within
-/// bounds.
+/// bounds. Once an eighth has arrived the buffer takes its final size, so that its copies stay within the grant.
 fn next_read_bytes(announced: usize, arrived: usize, brought: usize) -> usize {
-    announced.saturating_sub(arrived).min(arrived.max(brought.min(BROUGHT_BYTES_MAX)))
+    let missing = announced.saturating_sub(arrived);
+    if arrived >= announced / 8 { missing } else { missing.min(arrived.max(brought.min(BROUGHT_BYTES_MAX))) }
 }
 
 /// Ends with the next push; never for a client that wants none. Cancel-safe.
@@ -569,6 +591,7 @@ mod tests {
             (MB, 1000, MB, MB - 1000),
             (500 * MB, 1000, MB, MB),
             (500 * MB, 3 * MB, MB, 3 * MB),
+            (16 * MB, 2 * MB, 0, 14 * MB),
             (0, 1000, MB, 0),
         ] {
             assert_eq!(next_read_bytes(announced, arrived, brought), expected, "{announced} {arrived} {brought}");

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use crate::server::client::Accepted;
 use crate::server::net::connection;
 use crate::server::state::Shared;
+use crate::task::Spawn;
 
 /// Dropping it ends the connection.
 pub struct GatewayConnection {
@@ -55,7 +56,7 @@ impl GatewayConnection {
         // Made here, so that the client is unregistered even if its task is aborted before it has started.
         let registered = connection::Registered { client, shared };
         let mut task = JoinSet::new();
-        task.spawn_on(connection::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);
+        task.start_on(connection::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);
         Ok(Self { socket, task })
     }
 }

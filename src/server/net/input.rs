@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use crate::server::client::ReadHalf;
@@ -20,14 +21,15 @@ const READ_BYTES: usize = 64 << 10;
 
 pub(super) struct Input<'a> {
     socket: ReadHalf<'a>,
-    /// Bytes that were read ahead. They come before the socket's.
-    ahead: VecDeque<u8>,
+    /// Bytes that were read ahead. They come before the socket's. A single buffer would be copied as it grew.
+    ahead: VecDeque<BytesMut>,
+    ahead_bytes: usize,
     account: &'a Account,
 }
 
 impl<'a> Input<'a> {
     pub fn new(socket: ReadHalf<'a>, account: &'a Account) -> Self {
-        Self { socket, ahead: VecDeque::new(), account }
+        Self { socket, ahead: VecDeque::new(), ahead_bytes: 0, account }
     }
 
     pub fn is_ahead(&self) -> bool {
@@ -37,6 +39,10 @@ impl<'a> Input<'a> {
     /// True if bytes have arrived that the connection has not taken yet.
     pub fn has_unread(&self) -> bool {
         self.is_ahead() || self.socket.has_unread()
+    }
+
+    pub fn unread_bytes(&self) -> usize {
+        self.ahead_bytes + self.socket.socket_bytes()
     }
 
     /// Cancel-safe.
@@ -60,9 +66,9 @@ impl<'a> Input<'a> {
             let tunables = shared.parameters.tunables();
             AHEAD_BYTES_MAX.min(tunables.client_query_buffer_limit).min(tunables.client_output_limit)
         };
-        while self.ahead.len() < bytes_max {
+        while self.ahead_bytes < bytes_max {
             self.socket.readable().await?;
-            if self.ahead.len() > READ_BYTES && self.socket.has_unread() {
+            if self.ahead_bytes > READ_BYTES && self.socket.has_unread() {
                 self.account.wait_to_read_ahead().await;
             }
             let mut bytes = Vec::with_capacity(READ_BYTES);
@@ -73,8 +79,12 @@ impl<'a> Input<'a> {
             if bytes.len() >= READ_BYTES / 8 {
                 self.account.note_progress(bytes.len() as u64);
             }
-            self.ahead.extend(&bytes);
-            self.account.set(Buffer::ReadAhead, self.ahead.len());
+            match self.ahead.back_mut().filter(|last| last.len() + bytes.len() <= READ_BYTES) {
+                Some(last) => last.extend_from_slice(&bytes),
+                None => self.ahead.push_back(BytesMut::from(&bytes[..])),
+            }
+            self.ahead_bytes += bytes.len();
+            self.account.set(Buffer::ReadAhead, self.ahead_bytes);
             self.account.has_backlog.store(true, Ordering::Relaxed);
             // This also has the paused future polled again, which looks at `has_backlog`.
             tokio::task::yield_now().await;
@@ -84,14 +94,13 @@ impl<'a> Input<'a> {
 
     #[cold]
     fn take_ahead(&mut self, buffer: &mut ReadBuf<'_>) {
-        let (first, _) = self.ahead.as_slices();
-        let count = first.len().min(buffer.remaining()).min(READ_BYTES);
+        let Some(first) = self.ahead.front_mut() else { return };
+        let count = first.len().min(buffer.remaining());
         buffer.put_slice(&first[..count]);
-        self.ahead.drain(..count);
-        if self.ahead.len() <= self.ahead.capacity() / 4 {
-            self.ahead.shrink_to_fit();
-        }
-        self.account.set(Buffer::ReadAhead, self.ahead.len());
+        first.advance(count);
+        self.ahead.pop_front_if(|first| first.is_empty());
+        self.ahead_bytes -= count;
+        self.account.set(Buffer::ReadAhead, self.ahead_bytes);
     }
 }
 

@@ -23,6 +23,7 @@ use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::{connection, handshake};
 use crate::server::state::{Eviction, Shared, Signal};
+use crate::task::Spawn;
 use crate::tls;
 
 /// Pause after accept failed, usually for want of file descriptors.
@@ -84,11 +85,11 @@ impl Listener {
         }
         for socket in self.sockets {
             let listener = ListeningSocket::Tcp(TcpListener::from_std(socket)?);
-            loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
+            loops.start(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
         }
         if let Some((file, socket)) = self.unix_socket {
             let listener = ListeningSocket::Unix { _file: file, listener: UnixListener::from_std(socket)? };
-            loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
+            loops.start(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
         }
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
@@ -109,7 +110,7 @@ impl Listener {
         // The loops hand back their connections' tasks once they have stopped accepting.
         while let Some(accepted) = loops.join_next().await {
             if let Ok(mut accepted) = accepted {
-                tasks.spawn(async move { while accepted.join_next().await.is_some() {} });
+                tasks.start(async move { while accepted.join_next().await.is_some() {} });
             }
         }
         let all_closed = async { while tasks.join_next().await.is_some() {} };
@@ -164,6 +165,8 @@ struct Arrival {
     stream: Accepted,
     addr: SocketAddr,
     has_logged_in: bool,
+    /// Whether the node has memory for it.
+    has_room: bool,
 }
 
 impl Arrival {
@@ -177,7 +180,7 @@ impl Arrival {
             tls::Stream::Plain(socket) => Accepted::Tcp(socket.into_std().ok()?),
             encrypted @ tls::Stream::Tls(_) => Accepted::Encrypted(encrypted),
         };
-        Some(Self { stream, addr, has_logged_in })
+        Some(Self { stream, addr, has_logged_in, has_room: true })
     }
 }
 
@@ -204,7 +207,10 @@ async fn accept(
             () = stopped(&mut stop) => break,
             Some(_) = tasks.join_next() => (),
             accepted = listener.accept() => match accepted {
-                Ok((stream, addr)) => accepted_by.welcome(Arrival { stream, addr, has_logged_in: false }, &shared, &stop, &mut tasks),
+                Ok((stream, addr)) => {
+                    let has_room = shared.replication.replicas.ledger().admits_connection().await;
+                    accepted_by.welcome(Arrival { stream, addr, has_logged_in: false, has_room }, &shared, &stop, &mut tasks);
+                }
                 Err(error) => {
                     tracing::warn!(%error, "accepting a connection failed");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -215,7 +221,7 @@ async fn accept(
     // Clients in the backlog are connected and may have sent requests.
     for _ in 0..TCP_BACKLOG {
         let Some((stream, addr)) = listener.accept_waiting() else { break };
-        accepted_by.welcome(Arrival { stream, addr, has_logged_in: false }, &shared, &stop, &mut tasks);
+        accepted_by.welcome(Arrival { stream, addr, has_logged_in: false, has_room: true }, &shared, &stop, &mut tasks);
     }
     tasks
 }
@@ -224,20 +230,21 @@ impl AcceptedBy {
     /// Starts a connection's task, or says why not.
     fn welcome(
         &self,
-        Arrival { stream, addr, has_logged_in }: Arrival,
+        Arrival { stream, addr, has_logged_in, has_room }: Arrival,
         shared: &Arc<Shared>,
         stop: &watch::Receiver<bool>,
         tasks: &mut JoinSet<()>,
     ) {
         let next = self.next_runtime.fetch_add(1, Ordering::Relaxed);
         let runtime = &self.runtimes[next % self.runtimes.len()];
-        match (self.admit(&stream, addr, shared), stream) {
+        let admission = if has_room { self.admit(&stream, addr, shared) } else { reject(shared) };
+        match (admission, stream) {
             (Admission::Client(client), stream) => {
                 let password_needed = shared.has_password() && !has_logged_in;
-                tasks.spawn_on(connection::serve(stream, client, shared.clone(), password_needed), runtime);
+                tasks.start_on(connection::serve(stream, client, shared.clone(), password_needed), runtime);
             }
             (Admission::PerhapsNode(place), Accepted::Tcp(stream)) => {
-                tasks.spawn_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
+                tasks.start_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
             }
             // The password has just changed, or the node has just started. The client has to connect again.
             (Admission::PerhapsNode(_), Accepted::Unix(_)) | (_, Accepted::Encrypted(_)) => (),
@@ -247,7 +254,7 @@ impl AcceptedBy {
                 match stream {
                     Accepted::Tcp(socket) if shared.tls().is_on() => {
                         if let Ok(place) = self.refusals.clone().try_acquire_owned() {
-                            tasks.spawn_on(handshake::refuse(socket, reply, shared.tls().clone(), place), runtime);
+                            tasks.start_on(handshake::refuse(socket, reply, shared.tls().clone(), place), runtime);
                         }
                     }
                     // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.
@@ -309,11 +316,13 @@ fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admissi
             shared.stats.node.connections_total.increment(1);
             Admission::Client(client)
         }
-        None => {
-            shared.stats.node.connections_rejected.increment(1);
-            Admission::Refused(WireError::MaxClients.to_string())
-        }
+        None => reject(shared),
     }
+}
+
+fn reject(shared: &Shared) -> Admission {
+    shared.stats.node.connections_rejected.increment(1);
+    Admission::Refused(WireError::MaxClients.to_string())
 }
 
 /// Errors are ignored: a socket that is gone already is noticed by its first read.

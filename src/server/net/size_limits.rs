@@ -4,8 +4,31 @@
 //! on later words. The limits that need no knowledge of commands are in `protocol/limits.rs`.
 
 use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use crate::command::{self, Row, WireError};
+use crate::command::{self, Flag, NodeCommand, Row, Run, WireError};
 use crate::protocol::{Args, AwaitedWord};
+use crate::server::client::Session;
+use crate::server::state::{Need, Use};
+
+/// No command has more options behind its value, so a request with more words to come repeats its first ones.
+const OPTION_COUNT_MAX: usize = 8;
+
+/// What a connection has to ask for before it reads on. Its buffer needs `announced_bytes` for the awaited word.
+#[cold]
+pub(super) fn need_of(word: Option<AwaitedWord<'_>>, announced_bytes: usize, session: &Session) -> Need {
+    let may_write = |word: AwaitedWord<'_>| {
+        let writes = |row: &&Row| row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Eval(_)));
+        row_of(&word.before).filter(writes).is_some_and(|row| session.permissions.allows_command(row, &word.before))
+    };
+    let expected_bytes = match word {
+        Some(AwaitedWord { before, word_count, .. }) if word_count > before.len() + OPTION_COUNT_MAX => {
+            (announced_bytes.div_ceil(before.len() + 1) * word_count).min(ARGUMENT_BYTES_MAX)
+        }
+        Some(_) | None => announced_bytes,
+    };
+    let is_write = word.is_some_and(may_write) || session.has_queued_write();
+    let purpose = if is_write { Use::Write } else { Use::Other };
+    Need { announced_bytes, expected_bytes, queued_bytes: session.queued_bytes(), purpose }
+}
 
 /// The error for a request that is certain to be too large, whatever follows.
 pub fn check_announced(word: &AwaitedWord<'_>) -> Result<(), WireError> {

@@ -7,9 +7,10 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::command::WireError;
+use crate::group::{Group, NoLeader};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
-use crate::raft::{self, Group, NoLeader};
+use crate::raft;
 use crate::server::client::Session;
 use crate::server::leader::{Attempt, refusal_of_flush};
 use crate::server::per_group::keyed::{Failure, run_command, submit_write};

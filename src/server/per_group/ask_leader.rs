@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::cluster::GroupId;
+use crate::group::CallOutcome;
 use crate::protocol::Args;
-use crate::raft::CallOutcome;
 use crate::server::client::Session;
 use crate::server::leader::{
     Attempt, Call, CallWriter, Deadline, Detour, Exchange, Leader, Purpose, Response, Subject, find_leader,
@@ -30,9 +30,9 @@ pub async fn ask_leader(
         Ok(Leader::Remote(node)) => node,
         Err(_) => return Attempt::NotDone,
     };
-    let (exchange, words) =
-        (Exchange::begin(node, purpose, shared, session).await, CallWriter::of([*args].into_iter()));
-    let Some(exchange) = exchange.and_then(|exchange| exchange.send(Call::Group(group), words, session)) else {
+    let Some(exchange) = Exchange::begin(node, purpose, shared, session).await else { return Attempt::NotDone };
+    let words = CallWriter::of([*args].into_iter());
+    let Some(exchange) = exchange.offer(Call::Group(group), words, subject, shared, session).await else {
         return Attempt::NotDone;
     };
     match exchange.complete([subject].into_iter(), shared, session).await {

@@ -4,12 +4,12 @@
 //! the slots that it has really covered, and only the others are divided again. So no slot is missed or covered twice,
 //! however slots and leaderships move, and finished parts are never repeated.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
 use crate::cluster::GroupId;
+use crate::collections::SortedMap;
 use crate::command::{Row, WireError};
 use crate::protocol::{Args, OwnedArgs};
 use crate::server::client::Session;
@@ -119,8 +119,8 @@ async fn gather<T: DeserializeOwned>(
     }
 }
 
-fn by_group(slots: &SlotSet, shared: &Shared) -> BTreeMap<GroupId, SlotSet> {
-    let (topology, mut groups) = (shared.replication.replicas.topology(), BTreeMap::<GroupId, SlotSet>::new());
+fn by_group(slots: &SlotSet, shared: &Shared) -> SortedMap<GroupId, SlotSet> {
+    let (topology, mut groups) = (shared.replication.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
     let mut slots = slots.iter().peekable();
     // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
     while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {

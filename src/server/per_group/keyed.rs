@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::command::op::OpWriter;
 use crate::command::{self, Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
+use crate::group::{Chunk, ChunkOutcome, Group, NoLeader};
 use crate::keyspace::{Marking, Time};
 use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
-use crate::raft::{Chunk, ChunkOutcome, Group, NoLeader};
 use crate::server::client::{Session, compute_reply};
 use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
@@ -185,7 +185,7 @@ async fn read(
             return Err(WireError::ReplyTooLarge.into());
         }
         (Some(ReadOutcome::Done), mut reply) => {
-            session.client.account.admit(reply.total_len()).await;
+            let _grant = session.client.account.admit(reply.total_len(), 2).await.ok_or(WireError::NoMemoryLeft)?;
             return Ok(reply.take());
         }
         (Some(ReadOutcome::Compute(job)), _) => return compute(shared, session, job).await,

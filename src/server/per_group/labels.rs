@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Boottime;
 use crate::command::{self, Argv, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError};
+use crate::group::Group;
 use crate::keyspace::Time;
 use crate::protocol::{Args, OwnedArgs};
-use crate::raft::{self, Group};
+use crate::raft;
 use crate::server::client::Session;
 use crate::server::per_group::keyed::Failure;
 use crate::server::per_group::question::Covered;

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::ReplicaId;
-use crate::raft::{Group, MembershipStatus, NoLeader};
+use crate::group::{Group, NoLeader};
+use crate::raft::MembershipStatus;
 
 /// When a replica counts as holding an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

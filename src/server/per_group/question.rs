@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{CONFIG_LEVEL, SEARCH_LEVEL};
 use crate::command::WireError;
+use crate::group::Group;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::raft::Group;
 use crate::server::per_group::progress::Durability;
 use crate::server::per_group::slices::KeyFilter;
 use crate::slot::SlotSet;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::WireError;
+use crate::group::{Group, NoLeader};
 use crate::keyspace::Time;
-use crate::raft::{Group, NoLeader};
 
 /// The pause between two looks at a move's outcome, which takes a few milliseconds.
 const SETTLED_POLL: Duration = Duration::from_millis(2);

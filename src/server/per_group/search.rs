@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::clock::Boottime;
 use crate::cluster::GroupId;
 use crate::command::{IndexError, WireError};
-use crate::raft::{Group, IndexFailure, IndexFigures, IndexId};
-use crate::search::{Aggregation, Budget, Content, Definition, Index, IndexStats, Request, SearchError};
+use crate::group::{Group, IndexFailure, IndexFigures, IndexId, Purse};
+use crate::ledger::POLL_INTERVAL;
+use crate::search::{Aggregation, Allowance, Budget, Content, Definition, Index, IndexStats, Request, SearchError};
 use crate::server::client::Session;
 use crate::server::per_group::keyed::Failure;
 use crate::server::per_group::question::{Covered, owned_among};
-use crate::server::state::Shared;
+use crate::server::state::{ROOM_WAIT_MAX, Shared};
 use crate::slot::SlotSet;
 
 /// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up the index's
@@ -28,8 +30,13 @@ const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 const BACKFILL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// FT.INFO waits only briefly for a backfill, since clients use it to watch one.
 const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
+/// Redis indexes this few keys at once, so libraries rely on the count right after FT.CREATE, even on a busy machine.
+const FEW_KEYS_MAX: u64 = 10_000;
+const FEW_KEYS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The limit on one group's answers to all queries of a transaction.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// An answer is encoded, and copied again for its way to the origin.
+const ANSWER_COPIES: usize = 3;
 /// At most so many keys of one answer are marked as read. Longer answers are scans, which say nothing about a key.
 const MARKED_COUNT_MAX: usize = 1024;
 
@@ -52,7 +59,8 @@ pub(crate) enum QueryKind {
     Keys(usize),
     /// The `Vec<Bytes>` of this field's tags.
     TagValues(Bytes),
-    /// [`IndexReport`]. It is the only query of its question.
+    /// [`IndexReport`], and one more byte if the index is suspended, which release 0.4 ignores. It is the only query of
+    /// its question.
     Report,
 }
 
@@ -108,23 +116,30 @@ pub(super) async fn search_group(
     }
     catalog.hand_to(group);
     let report_id = if let [(Query { id, kind: QueryKind::Report, .. }, _)] = &queries[..] { Some(*id) } else { None };
-    let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| REPORT_WAIT_MAX);
-    let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
-    let reading = group.read_indexes_of(ids, wanted, wait_max, move |indexes, slots| {
-        let mut run = Run { group: group_id, slots, began: Boottime::now(), room_bytes, bytes: 0, keys: Vec::new() };
-        let mut answers = Vec::new();
-        for ((query, definition), index) in queries.iter().zip(indexes) {
-            match run.answer(&query.kind, definition, index) {
-                Err(SearchError::NeedsRoom(bytes)) => {
-                    let bytes = (run.bytes + bytes) / (answers.len() + 1) * queries.len();
-                    return (Searched::NeedsRoom(bytes), Vec::new());
-                }
-                answer => answers.push(answer.map_err(|error| error.to_string())),
+    let report_wait =
+        || if group.keyspace().counters().keys <= FEW_KEYS_MAX { FEW_KEYS_WAIT_MAX } else { REPORT_WAIT_MAX };
+    let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| report_wait());
+    let (queries, mut deadline, mut pause) = (Arc::new(queries), None, POLL_INTERVAL);
+    let read = loop {
+        let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
+        let (queries, memory) = (queries.clone(), Purse::new(&shared.searches.ledger));
+        let reading = group.read_indexes_of(ids, wanted, wait_max, move |indexes, slots| {
+            let run =
+                Run { group: group_id, slots, began: Boottime::now(), memory, room_bytes, bytes: 0, keys: Vec::new() };
+            run.answer_all(&queries, indexes)
+        });
+        match reading.await {
+            Ok((slots, Some(found))) => break Ok((slots, found)),
+            Err(failure) => break Err(failure),
+            // § A query waits for memory without the indexes' lock, since cuts free memory.
+            Ok((_, None)) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + ROOM_WAIT_MAX) => {
+                pause *= 2;
+                tokio::time::sleep(pause).await;
             }
+            Ok((_, None)) => return Err(WireError::Relayed(SearchError::NoMemory.to_string()).into()),
         }
-        (Searched::Found(answers), run.keys)
-    });
-    match (reading.await, report_id) {
+    };
+    match (read, report_id) {
         (Ok((slots, (value, keys))), _) => {
             if !session.marking(shared).untouched {
                 group.note_found(keys.iter().map(|key| &key[..]));
@@ -132,23 +147,34 @@ pub(super) async fn search_group(
             Ok(Covered { slots, value })
         }
         (Err(IndexFailure::NotDone), _) => Err(Failure::NotDone),
-        (Err(IndexFailure::OutOfMemory | IndexFailure::StillIndexing), Some(id)) => report_backfill(group, id, &wanted),
+        (Err(IndexFailure::Suspended(_) | IndexFailure::StillIndexing), Some(id)) => {
+            report_backfill(group, id, &wanted)
+        }
         (Err(IndexFailure::DiskFull), _) => Err(WireError::DiskFull.into()),
-        (Err(IndexFailure::OutOfMemory), None) => Err(WireError::from(IndexError::NoRoom).into()),
+        (Err(IndexFailure::Suspended(id)), None) => {
+            let (query, definition) = queries.iter().find(|(query, _)| query.id == id.0).expect("it was asked for");
+            let named = WireError::Relayed(SearchError::Suspended(definition.name.clone()).to_string());
+            Err(if matches!(query.kind, QueryKind::Keys(_)) { IndexError::NoRoom.into() } else { named }.into())
+        }
         (Err(IndexFailure::StillIndexing), None) => Err(WireError::from(IndexError::StillIndexing).into()),
     }
 }
 
 /// The index's figures, if some of its buckets have yet to be scanned.
 fn backfill_of(group: &Group, id: u64) -> Option<IndexFigures> {
-    group.index_figures().into_iter().find(|index| index.id.0 == id && index.stale_bucket_count > 0)
+    group
+        .index_figures()
+        .into_iter()
+        .find(|index| index.id.0 == id && (index.stale_bucket_count > 0 || index.is_suspended))
 }
 
 /// The figures of the last cut. § Without a backfill they would pass for current ones, so the origin asks again.
 fn report_backfill(group: &Group, id: u64, wanted: &SlotSet) -> Result<Covered<Searched>, Failure> {
-    let IndexFigures { stats, stale_bucket_count, .. } = backfill_of(group, id).ok_or(Failure::NotDone)?;
+    let IndexFigures { stats, stale_bucket_count, is_suspended, .. } =
+        backfill_of(group, id).ok_or(Failure::NotDone)?;
     let report = IndexReport { group: group.id(), documents: stats.documents, stats, stale_bucket_count };
-    Ok(Covered { slots: owned_among(wanted, group), value: Searched::Found(vec![Ok(encode(&report))]) })
+    let answer = if is_suspended { encode(&(report, true)) } else { encode(&report) };
+    Ok(Covered { slots: owned_among(wanted, group), value: Searched::Found(vec![Ok(answer)]) })
 }
 
 /// The queries of one question while they run. They share their time and their limit of bytes.
@@ -156,12 +182,33 @@ struct Run<'a> {
     group: GroupId,
     slots: &'a SlotSet,
     began: Boottime,
+    memory: Purse,
     room_bytes: usize,
     bytes: usize,
     keys: Vec<Bytes>,
 }
 
 impl Run<'_> {
+    /// Also returns the keys to be marked as read. `None` if this node has no memory for the answers now.
+    fn answer_all<C: Content>(
+        mut self,
+        queries: &[(Query, Arc<Definition>)],
+        indexes: &[&Index<C>],
+    ) -> Option<(Searched, Vec<Bytes>)> {
+        let mut answers = Vec::new();
+        for ((query, definition), index) in queries.iter().zip(indexes) {
+            match self.answer(&query.kind, definition, index) {
+                Err(SearchError::NoMemory) => return None,
+                Err(SearchError::NeedsRoom(bytes)) => {
+                    let bytes = (self.bytes + bytes) / (answers.len() + 1) * queries.len();
+                    return Some((Searched::NeedsRoom(bytes), Vec::new()));
+                }
+                answer => answers.push(answer.map_err(|error| error.to_string())),
+            }
+        }
+        Some((Searched::Found(answers), self.keys))
+    }
+
     fn answer<C: Content>(
         &mut self,
         kind: &QueryKind,
@@ -173,10 +220,13 @@ impl Run<'_> {
             return Err(too_large);
         }
         let (began, slots, room_bytes) = (self.began, self.slots, self.room_bytes.saturating_sub(self.bytes));
+        let memory = &self.memory;
         let search = |request: &Request| {
             let time_max = query_time_max(request.timeout_ms());
             let is_over = || Boottime::now().saturating_since(began) > time_max;
-            index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over })
+            let part = index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over, memory })?;
+            memory.spend(ANSWER_COPIES * part.rows.iter().map(|row| row.bytes() - size_of_val(row)).sum::<usize>())?;
+            Ok::<_, SearchError>(part)
         };
         let mut search_and_mark = |request: &Request| {
             let part = search(request)?;
@@ -189,7 +239,16 @@ impl Run<'_> {
                 search_and_mark(Aggregation::parse(definition, &borrowed(words))?.request())?
             }
             QueryKind::Keys(count_max) => encode(&search(&Request::for_keys(definition, *count_max))?),
-            QueryKind::TagValues(field) => encode(&index.tag_values(field, slots)?),
+            QueryKind::TagValues(field) => {
+                let tags = index.tag_values(field, slots, memory)?;
+                memory.spend(ANSWER_COPIES * tags.iter().map(Bytes::len).sum::<usize>())?;
+                // The origin needs far more memory for a short tag than its encoding takes.
+                let bytes = tags.iter().map(|tag| size_of_val(tag) + tag.len()).sum();
+                if bytes > room_bytes {
+                    return Err(SearchError::NeedsRoom(bytes));
+                }
+                encode(&tags)
+            }
             QueryKind::Report => {
                 let documents = search(&Request::for_keys(definition, 0))?.total;
                 encode(&IndexReport { group: self.group, documents, stats: index.stats(), stale_bucket_count: 0 })

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
 use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches};
+use crate::group::Group;
 use crate::keyspace::{Keyspace, ScanCursor};
-use crate::raft::Group;
 use crate::server::per_group::question::{Covered, owned_among};
 use crate::server::per_group::reads::{ReadAllError, read_led};
 use crate::slot::{KeySlot, SlotSet};

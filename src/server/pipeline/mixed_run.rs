@@ -288,7 +288,7 @@ impl Pipeline<'_, '_> {
         }
         for piece in answer.pieces {
             match piece {
-                Piece::Reply(bytes) => self.output.append_long(&bytes).await,
+                Piece::Reply(bytes) => self.output.append_long(bytes).await,
                 Piece::Command(number) if let Some(reply) = searched.get_mut(number).and_then(Option::take) => {
                     self.shared.stats.count_reply(request.commands()[number].row, reply.buffer(), Duration::ZERO);
                     self.output.reply.append_raw(reply.buffer());

@@ -1,7 +1,7 @@
 //! Reads of READONLY connections at this node's followers. Hot path.
 //!
 //! A run of consecutive reads forms a batch of its own. Each of its groups is confirmed once
-//! (`raft/group/replica_reads.rs`), and the reads are then answered in one pass. A read that cannot be answered here
+//! (`group/replica/replica_reads.rs`), and the reads are then answered in one pass. A read that cannot be answered here
 //! stays pending, and `completion.rs` routes it as any other: MOVED, or forwarded.
 
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 
 use crate::clock::Boottime;
 use crate::command::Run;
+use crate::group::{Group, Staleness};
 use crate::protocol::Args;
-use crate::raft::{Group, Staleness};
 use crate::server::batch::{STEP_COUNT_MAX, Task};
 use crate::server::client::ReplyMode;
 use crate::server::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};

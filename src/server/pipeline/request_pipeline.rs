@@ -253,11 +253,13 @@ impl Pipeline<'_, '_> {
             answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
         }
         self.batch.steps.truncate(answered);
+        let grant = if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut pass)).await } else { None };
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.batch.settle(&mut pass, deadline).await;
             self.batch.note_writes(self.session);
             self.note_commit(began);
         }
+        drop(grant);
         if self.batch.has_trailing {
             let Self { shared, session, output, requests, bytes, batch } = self;
             batch.run_trailing(&mut Pass { shared, session, reply: &mut output.reply, requests, bytes });
@@ -462,7 +464,7 @@ impl Pipeline<'_, '_> {
             self.session.end_blocking_read(invalidation_count, target.row, &args, self.shared);
         }
         let mark = self.output.reply.len();
-        self.output.append_long(&reply).await;
+        self.output.append_long(reply).await;
         self.mute(mark);
         Flow::Continue
     }

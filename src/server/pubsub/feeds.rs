@@ -3,16 +3,17 @@
 //! § Tracking clients drop all keys whenever a change may go unreported: when a group gets another leader, and when the
 //! feed from a leader's node ends, lags or starts again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, LeaderHint, NodeId};
+use crate::collections::SortedMap;
 use crate::command::SubscriptionKind;
+use crate::group::Observation;
 use crate::keyspace::{Change, Event};
-use crate::raft::Observation;
 use crate::server::pubsub::messages::Burst;
 use crate::server::state::{
     CountCursor, FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind,
@@ -28,11 +29,11 @@ const RELAYED_INTERVAL_US_MAX: u64 = 4_000_000;
 pub struct Feeds {
     shared: Arc<Shared>,
     /// The peers that have a link.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
     last_id: u64,
     /// The last ticket whose changes have all been sent.
     ticket: u64,
-    leaders: BTreeMap<GroupId, LeaderHint>,
+    leaders: SortedMap<GroupId, LeaderHint>,
     /// Probes count their time from here.
     started: Instant,
 }
@@ -59,7 +60,7 @@ impl Feeds {
     pub fn new(shared: Arc<Shared>) -> Self {
         // Random, so that a peer cannot take a feed of this process for a feed from before a restart.
         let last_id = NodeId::random().0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        Self { shared, peers: BTreeMap::new(), last_id, ticket: 0, leaders: BTreeMap::new(), started: Instant::now() }
+        Self { shared, peers: SortedMap::new(), last_id, ticket: 0, leaders: SortedMap::new(), started: Instant::now() }
     }
 
     /// Sends each reachable peer an update, on a new feed if it has none.
@@ -170,10 +171,11 @@ impl Feeds {
 
     fn follow_links(&mut self, reachable: &BTreeSet<NodeId>, now_us: u64) {
         let shared = &self.shared;
-        for (lost, _) in self.peers.extract_if(.., |node, _| !reachable.contains(node)) {
+        for &lost in self.peers.keys().filter(|node| !reachable.contains(node)) {
             shared.relay.targets.lock().retain(|_, node| *node != lost);
             shared.tracker.break_redirects(lost, None);
         }
+        self.peers.retain(|node, _| reachable.contains(node));
         for node in reachable.iter().filter(|node| **node != shared.replication.replicas.node()) {
             self.peers.entry(*node).or_insert(Peer { echoed_us: now_us, feed: None }).feed.get_or_insert_with(|| {
                 // § Redirected invalidations may have been lost with the last feed.
@@ -194,9 +196,9 @@ impl Feeds {
                 .iter()
                 .filter_map(move |(node, peer)| Some((*node, peer.feed.as_ref().filter(|_| is_prompt(peer))?)))
         };
-        let progress: BTreeMap<_, _> =
+        let progress: SortedMap<_, _> =
             within(self.shared.feed_lag_max()).map(|(node, feed)| (node, feed.progress())).collect();
-        let tracked_feed = |all: &BTreeMap<NodeId, FeedProgress>, node| {
+        let tracked_feed = |all: &SortedMap<NodeId, FeedProgress>, node| {
             all.get(&node).filter(|known| known.is_tracked).map(|known| known.mark.feed)
         };
         let has_changed = |leader: &LeaderHint| {

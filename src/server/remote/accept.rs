@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use crate::raft::Channel;
 use crate::server::remote::session;
 use crate::server::state::Shared;
+use crate::task::Spawn;
 
 /// How long each step of an orderly end may take. A peer that is paused never confirms anything.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl 
     let (replication, mut sessions, mut turns) = (&shared.replication, JoinSet::new(), runtimes.iter().cycle());
     let mut start = |channel: Channel, sessions: &mut JoinSet<()>| {
         let runtime = channel.worker().and_then(|worker| runtimes.get(worker)).or_else(|| turns.next());
-        sessions.spawn_on(session::serve(channel, shared.clone()), runtime.expect("there is a worker"));
+        sessions.start_on(session::serve(channel, shared.clone()), runtime.expect("there is a worker"));
     };
     let mut retired = std::pin::pin!(async {
         stop.await;

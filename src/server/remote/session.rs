@@ -6,15 +6,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::acl::Permissions;
 use crate::cluster::{GroupId, NodeId};
 use crate::command::{Flag, table};
+use crate::group::{BlockingRequest, CallTicket, Group};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
-use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, CallTicket, Channel, Group};
+use crate::raft::{CHANNEL_BYTES_MAX, Channel};
 use crate::replication::Route;
 use crate::server::backup::serve_part;
 use crate::server::batch::{BatchReplies, Pass, RequestBatch};
@@ -30,8 +31,13 @@ use crate::server::leader::{
     unseal, unseal_extended,
 };
 use crate::server::per_group::answer_for_group;
-use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Shared};
+use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
 use crate::slot::KeySlot;
+
+/// The unannounced calls of all origins may take this part of the working room.
+const UNANNOUNCED_PART: u64 = 16;
+/// Replaces `WHOLE_BYTES_MAX` for a batch while the queue to its origin is long.
+const BACKED_UP_BYTES_MAX: usize = 16 << 10;
 
 /// A response and its data.
 type Responded = (BytesMut, Response);
@@ -45,18 +51,27 @@ struct RemoteSession<'a> {
     reply: Reply,
     /// The rest of a long response.
     outgoing: Option<Box<Outgoing>>,
+    /// For the call that was announced.
+    grant: RequestGrant<'a>,
 }
 
 /// Counts a session in the metrics and among the clients for as long as its task lives, however that ends.
 struct Counted<'a>(&'a Shared, Arc<Client>);
 
-/// A damaged message ends the session.
-pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
+/// A damaged message ends the session, and so does a lack of memory at its start.
+pub async fn serve(channel: Channel, shared: Arc<Shared>) {
+    if shared.replication.replicas.ledger().admits_connection().await {
+        // Boxed, so that a session which waits is small.
+        Box::pin(serve_admitted(channel, shared)).await;
+    }
+}
+
+async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
     shared.stats.node.remote_sessions.increment(1.0);
     let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
     shared.clients.add_stand_in(&session.client);
-    let _counted = Counted(&shared, session.client.clone());
+    let counted = Counted(&shared, session.client.clone());
     let origin = shared.node_of_client(id);
     let mut remote = RemoteSession {
         shared: &shared,
@@ -66,12 +81,17 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
         batch: RequestBatch::default(),
         reply,
         outgoing: None,
+        grant: RequestGrant::new(&shared.large_requests, &counted.1.account),
     };
     let mut commands = Requests::default();
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended) {
         remote.session.sampler.begin_pipeline();
+        let is_announced = remote.grant.is_held();
         if remote.answer(head, terms.unwrap_or_default(), &mut commands, data).await.is_none() {
             return;
+        }
+        if is_announced {
+            remote.grant.finish(0);
         }
         remote.session.sampler.end_pipeline(&shared);
         remote.session.client.account.set(Buffer::Requests, 0);
@@ -107,6 +127,15 @@ impl RemoteSession<'_> {
         if let Some(encoded) = head.permissions.filter(|encoded| encoded != self.session.permissions.encoded()) {
             self.session.permissions = Arc::new(Permissions::decode(&encoded));
         }
+        if self.grant.is_held() {
+            self.grant.settle();
+        }
+        // Plain writes go on. If their replies are large, those wait to be pulled.
+        let (budget, is_plain_write) =
+            (&self.shared.clients.budget, terms.ticket.is_some() && !head.call.is_evaluated());
+        if budget.is_backed_up(&self.channel) && !data.is_empty() && !is_plain_write {
+            Box::pin(budget.wait_to_respond(&self.channel)).await;
+        }
         if data.len() >= LARGE_BYTES_MIN {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
@@ -129,6 +158,9 @@ impl RemoteSession<'_> {
             Call::Block => Box::pin(self.block(&only?)).await,
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
             Call::Floor(group) => Box::pin(self.floor(group)).await,
+            Call::Announce { bytes, is_write } => {
+                Box::pin(self.make_room(bytes, if is_write { Use::Write } else { Use::Other })).await
+            }
             Call::Inquire(ticket) => Box::pin(self.inquire(*ticket)).await,
             Call::Backup => {
                 Box::pin(serve_part(&mut self.channel, self.shared)).await;
@@ -144,6 +176,20 @@ impl RemoteSession<'_> {
         };
         self.respond_in_pieces(responded);
         Some(())
+    }
+
+    async fn make_room(&mut self, bytes: usize, purpose: Use) -> Responded {
+        // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
+        let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
+        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
+        let (replication, mut data) = (&self.shared.replication, BytesMut::new());
+        if self.grant.ask(need, &|| false).await {
+            let origin_count = replication.peers.responsive_peers().len().max(1) as u64;
+            data.put_u64_le(replication.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
+        } else {
+            self.grant.finish(0);
+        }
+        (data, Response::Replied { written: Vec::new() })
     }
 
     /// § An origin of release 0.2 cannot pull.
@@ -167,8 +213,8 @@ impl RemoteSession<'_> {
             self.session.ticket.and_then(|ticket| self.shared.replication.replicas.group(ticket.group)?.floor());
         let message = self.channel.carries(response.level()).then(|| seal_extended(data, &(response, mark), floor));
         let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
-        // An origin that is gone needs no response.
-        self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark))));
+        let message = message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark)));
+        self.shared.clients.budget.respond(&self.channel, message);
     }
 
     fn replied(&self, reply: BytesMut) -> Responded {
@@ -176,7 +222,9 @@ impl RemoteSession<'_> {
     }
 
     async fn batch(&mut self, requests: &Requests, bytes: &[u8]) {
-        let whole_bytes_max = self.whole_bytes_max();
+        let (usual_bytes, budget, channel) = (self.whole_bytes_max(), &self.shared.clients.budget, &self.channel);
+        let is_backed_up = || budget.is_backed_up(channel) && channel.carries(LONG_LEVEL);
+        let whole_bytes_max = || if is_backed_up() { BACKED_UP_BYTES_MAX } else { usual_bytes };
         let mut pass =
             Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
         let BatchReplies { data, ends, remainder, long } =
@@ -194,11 +242,9 @@ impl RemoteSession<'_> {
 
     async fn evaluate(&mut self, outlines: Bytes, publishing_count: usize, data: Bytes) -> Option<Responded> {
         let (shared, session) = (self.shared, &mut self.session);
-        let mut watched = session.watched.take();
-        let decoding = offload_if_long(data.len(), move || (decode_requests(&outlines, &data, &mut watched), watched));
-        let (requests, watched) = decoding.await?;
-        session.watched = watched;
-        let requests = requests?;
+        // § The origin sends a request again that was not done, so the session keeps its watches until `Call::Unwatch`.
+        let watched = session.watched.as_ref().map(|watched| Box::new(watched.share()));
+        let requests = offload_if_long(data.len(), move || decode_requests(&outlines, &data, watched)).await??;
         for request in requests.iter().flatten().filter(|request| request.has_script()) {
             commands::fetch_scripts(shared, request.commands()).await;
         }
@@ -283,6 +329,7 @@ impl RemoteSession<'_> {
             Ok(waiter) => {
                 let command = CallWriter::of([request.args.args()].into_iter());
                 self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
+                self.grant.finish(0);
                 self.wait(waiter, &group).await
             }
             Err(attempt) => attempt,

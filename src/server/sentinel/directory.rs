@@ -3,12 +3,12 @@
 //! The topology does not hold them. A peer's settings change only with a restart, so each peer is asked once for each
 //! connection. The answer is kept while the peer is away, because clients may demand a minimum number of Sentinels.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 use crate::server::commands::{Question, ask_within};
 use crate::server::state::Shared;
 
@@ -16,7 +16,7 @@ use crate::server::state::Shared;
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct Directory(BTreeMap<NodeId, Answer>);
+pub struct Directory(SortedMap<NodeId, Answer>);
 
 struct Answer {
     /// `None` if the peer does not answer for our name.

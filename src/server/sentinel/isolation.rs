@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::NodeId;
+use crate::collections::CollectTree;
 
 /// What this node knows about one data group.
 pub struct GroupNodes {
@@ -20,7 +21,7 @@ pub fn is_cut_off(groups: &[GroupNodes], reached: &BTreeSet<NodeId>) -> bool {
         Some(leader) => !reached.contains(&leader),
         None => 2 * group.replicas.intersection(reached).count() <= group.replicas.len(),
     };
-    let holders: BTreeSet<NodeId> = groups.iter().flat_map(|group| &group.replicas).copied().collect();
+    let holders: BTreeSet<NodeId> = groups.iter().flat_map(|group| &group.replicas).copied().collect_tree();
     let is_in_minority = 2 * holders.intersection(reached).count() < holders.len();
     groups.iter().all(is_lost) || (is_in_minority && groups.iter().any(is_lost))
 }

@@ -19,6 +19,7 @@ use crate::server::commands::PROTECTED_MODE_TEXT;
 use crate::server::net::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
 use crate::server::sentinel::{connection, monitor};
 use crate::server::state::Shared;
+use crate::task::Spawn;
 
 pub struct SentinelListener {
     /// Empty if the port is off.
@@ -50,7 +51,7 @@ impl SentinelListener {
         if self.shared.config.is_proxy {
             sender.send_replace(Some(monitor::proxy_view(&self.shared)));
         } else {
-            others.spawn(monitor::keep_view(self.shared.clone(), sender));
+            others.start(monitor::keep_view(self.shared.clone(), sender));
         }
         for (id, runtime) in (1..).zip(self.runtimes.iter().cycle()) {
             // The first socket that is ready wins, so the sockets take turns at being first.
@@ -70,11 +71,11 @@ impl SentinelListener {
             while connections.try_join_next().or_else(|| others.try_join_next()).is_some() {}
             if let Some(error) = refusal(client.ip(), connections.len(), &self.shared) {
                 if let Ok(place) = refusals.clone().try_acquire_owned() {
-                    others.spawn_on(refuse(socket, format!("-{error}\r\n"), self.shared.tls().clone(), place), runtime);
+                    others.start_on(refuse(socket, format!("-{error}\r\n"), self.shared.tls().clone(), place), runtime);
                 }
             } else {
                 tune(&SockRef::from(&socket), self.shared.parameters.tunables().tcp_keepalive_s);
-                connections.spawn_on(connection::serve(socket, id, self.shared.clone(), views.clone()), runtime);
+                connections.start_on(connection::serve(socket, id, self.shared.clone(), views.clone()), runtime);
             }
         }
         connections.shutdown().await;

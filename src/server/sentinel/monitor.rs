@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{Address, NodeId};
+use crate::collections::CollectTree;
 use crate::config::HostPort;
 use crate::replication::Replication;
 use crate::server::sentinel::directory::Directory;
@@ -41,7 +42,8 @@ pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) 
     let (mut changes, mut directory) = (replication.routes.changes(), Directory::default());
     let (mut cut_off_since, mut may_have_clients) = (None, false);
     loop {
-        let reached = replication.peers.responsive_peers().into_iter().chain([replication.replicas.node()]).collect();
+        let reached =
+            replication.peers.responsive_peers().into_iter().chain([replication.replicas.node()]).collect_tree();
         directory.refresh(&shared).await;
         cut_off_since = is_cut_off(&groups(replication), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
@@ -69,7 +71,7 @@ fn groups(replication: &Replication) -> Vec<GroupNodes> {
     let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let nodes_of = |group| {
         let leader = hints.leader(group).filter(|_| replication.routes.is_led(group)).map(|leader| leader.node);
-        Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect() })
+        Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect_tree() })
     };
     topology.groups_in_use().filter_map(nodes_of).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::collections::CollectTree;
 use crate::command::{GLOB_STEPS_MAX, PubsubError, WireError, glob_matches};
 use crate::metrics::NodeMetrics;
 use crate::protocol::{Args, Reply};
@@ -67,7 +68,7 @@ impl Subscriptions {
     }
 
     fn check_room(&self, kind: Kind, names: &Args<'_>) -> Result<(), PubsubError> {
-        let wanted = names.iter().map(|name| (kind, name.to_vec())).collect();
+        let wanted = names.iter().map(|name| (kind, name.to_vec())).collect_tree();
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             Err(PubsubError::NameTooLong(NAME_BYTES_MAX))
         } else if self.0.union(&wanted).count() > SUBSCRIPTION_COUNT_MAX {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use crate::clock::Boottime;
 use crate::config::{BufferLimit, ConfigTable};
 use crate::protocol::{Protocol, Reply};
+use crate::server::state::budget::Budget;
 
 /// Pushes up to this size are copied into each mailbox, which is cheaper than counting references across threads.
 const COPIED_BYTES_MAX: usize = 1 << 10;
@@ -64,6 +65,7 @@ pub struct Mailbox {
     bytes: AtomicUsize,
     /// The bytes in the parts of all mailboxes of the node.
     node_bytes: Arc<AtomicUsize>,
+    budget: Option<Arc<Budget>>,
 }
 
 #[derive(Debug)]
@@ -109,7 +111,14 @@ impl Mailbox {
             behind_since: None,
             has_overflowed: false,
         };
-        Self { queue: Mutex::new(queue), bytes: AtomicUsize::new(0), node_bytes }
+        Self { queue: Mutex::new(queue), bytes: AtomicUsize::new(0), node_bytes, budget: None }
+    }
+
+    /// A mailbox that also overflows if it is behind while the node has no memory left for clients.
+    pub(crate) fn within(budget: Arc<Budget>) -> Self {
+        let mut mailbox = Self::new(budget.mailbox_bytes.clone());
+        mailbox.budget = Some(budget);
+        mailbox
     }
 
     #[inline]
@@ -144,7 +153,12 @@ impl Mailbox {
             Audience::Listener => queue.passes(push.listener_limit, held + unsent_bytes, added, Boottime::now),
             Audience::Other => held + added > push.other_bytes_max,
         };
-        if is_over || (held > CROWDED_BYTES_MAX && self.node_bytes.load(Ordering::Relaxed) > NODE_BYTES_MAX) {
+        let lacks_memory = held > if unsent_bytes > 0 { PART_BYTES } else { CROWDED_BYTES_MAX }
+            && self.budget.as_deref().is_some_and(Budget::is_exhausted);
+        if is_over
+            || lacks_memory
+            || (held > CROWDED_BYTES_MAX && self.node_bytes.load(Ordering::Relaxed) > NODE_BYTES_MAX)
+        {
             queue.has_overflowed = true;
             self.discard(&mut queue);
             return Posted::Overflowed;

@@ -3,7 +3,7 @@
 //! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `parking` bounds
 //! the requests that wait for a leader, and `migrations` and `slot_intents` track the slot moves
 //! that clients have requested or announced. `scan_marks` remembers which groups each SCAN began with.
-//! `large_requests` limits how many large requests are in memory at once, and `budget` the buffers of all clients.
+//! `budget` limits the buffers of all clients, and `memory_figures` shows the node's ledger.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
@@ -19,8 +19,8 @@ mod clients;
 mod departures;
 mod feeds;
 mod functions;
-mod large_requests;
 mod mailbox;
+mod memory_figures;
 mod migrations;
 mod monitors;
 mod observer;
@@ -42,15 +42,18 @@ mod tracker;
 mod users;
 mod watched_keys;
 
-pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, Meter};
+pub(crate) use budget::{
+    ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, LARGE_BYTES_MIN, Meter, Need, RequestGrant, SOCKET_BYTES,
+    Use,
+};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub(crate) use departures::Departure;
 pub use feeds::{
     FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind, Relay,
 };
 pub use functions::{flags_of, to_stored};
-pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use mailbox::{Mailbox, Push};
+pub(crate) use memory_figures::MemoryFigures;
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
 pub use pause::Paused;
@@ -58,7 +61,7 @@ pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use saves::{SaveFigures, SyncOptions};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;
-pub(crate) use search_rows::RowRoom;
+pub(crate) use search_rows::{ROOM_WAIT_MAX, RowRoom};
 pub(crate) use searches::{Cursor, SearchFigures};
 pub(crate) use seen_messages::MessageId;
 pub use shared::{Meeting, Shared};

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
+use crate::group::{Observation, Observer};
 use crate::keyspace::{Change, EventClass};
-use crate::raft::{Observation, Observer};
 use crate::server::state::shared::Shared;
 
 impl Shared {

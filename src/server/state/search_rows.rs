@@ -5,9 +5,21 @@
 //! for each other in a circle.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
+use crate::command::WireError;
+use crate::ledger::{Grant, Ledger, POLL_INTERVAL, Part};
+use crate::search::SearchError;
+
+/// How long a query waits for free memory before it fails.
+pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Rows are held as the groups' answers, decoded, and as the reply.
+const COPIES: usize = 3;
+/// On a small node, the room of all queries is this part of the working room.
+const WORKING_PART: usize = 4;
 /// The room of all queries together. A query that needs more runs alone.
 const ROOM_BYTES: usize = 32 << 20;
 /// Every query may take this much from each group without waiting.
@@ -15,7 +27,11 @@ const FREE_BYTES: usize = 128 << 10;
 /// While there is room, a query starts with this much for each group, so that few have to run twice.
 const FIRST_BYTES: usize = 1 << 20;
 
-pub(crate) struct SearchRows(Arc<Semaphore>);
+pub(crate) struct SearchRows {
+    turns: Arc<Semaphore>,
+    room_bytes: usize,
+    ledger: Arc<Ledger>,
+}
 
 /// The room of one query.
 #[derive(Default)]
@@ -23,33 +39,54 @@ pub(crate) struct RowRoom {
     /// The limit on each group's rows.
     pub group_bytes: usize,
     permit: Option<OwnedSemaphorePermit>,
+    grant: Option<Grant>,
 }
 
 impl SearchRows {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(ROOM_BYTES)))
+    pub(super) fn new(ledger: Arc<Ledger>) -> Self {
+        let room_bytes = ROOM_BYTES.min(ledger.working_bytes() as usize / WORKING_PART);
+        Self { turns: Arc::new(Semaphore::new(room_bytes)), room_bytes, ledger }
     }
 
+    /// Most queries leave their first room unused, so it takes no grant. It is given only while the free memory covers
+    /// the room of all queries.
     pub fn at_once(&self, group_count: usize) -> RowRoom {
-        let permit = self.0.clone().try_acquire_many_owned(share(FIRST_BYTES, group_count)).ok();
-        RowRoom { group_bytes: if permit.is_some() { FIRST_BYTES } else { FREE_BYTES }, permit }
+        let all_bytes = COPIES * self.room_bytes.max(FIRST_BYTES * group_count);
+        let permit = self.turns.clone().try_acquire_many_owned(self.share(FIRST_BYTES, group_count)).ok();
+        let permit = permit.filter(|_| self.grantable_bytes() > all_bytes);
+        RowRoom { group_bytes: if permit.is_some() { FIRST_BYTES } else { FREE_BYTES }, permit, grant: None }
     }
 
-    /// Waits for room for a group's estimate, with a margin. The room at least doubles, so the repetitions end.
-    pub async fn enlarge(&self, room: RowRoom, needed_bytes: usize, group_count: usize) -> RowRoom {
-        drop(room.permit);
-        let group_bytes = needed_bytes.max(room.group_bytes).saturating_mul(2);
-        let permit = self.0.clone().acquire_many_owned(share(group_bytes, group_count)).await.ok();
-        // A query that runs alone is held only to the limits on a result.
-        RowRoom {
-            group_bytes: if group_bytes.saturating_mul(group_count) >= ROOM_BYTES { usize::MAX } else { group_bytes },
-            permit,
+    /// Waits for room for a group's estimate, with a margin. The estimate may be far too high, so less room is tried
+    /// too. The room grows by at least a quarter, so the repetitions end.
+    pub async fn enlarge(&self, room: RowRoom, needed_bytes: usize, group_count: usize) -> Result<RowRoom, WireError> {
+        drop((room.permit, room.grant));
+        let wanted_bytes = needed_bytes.max(room.group_bytes).saturating_mul(2);
+        let permit = self.turns.clone().acquire_many_owned(self.share(wanted_bytes, group_count)).await;
+        let (permit, deadline) = (permit.expect("it is never closed"), Instant::now() + ROOM_WAIT_MAX);
+        let mut grant = Grant::new(&self.ledger, Part::Search);
+        loop {
+            // This node may lead the groups too, and then needs more than as much again.
+            let group_bytes = wanted_bytes.min(self.grantable_bytes() / (2 * COPIES + 1) / group_count.max(1));
+            if group_bytes >= room.group_bytes + room.group_bytes / 4
+                && grant.try_resize((COPIES * group_bytes * group_count) as u64)
+            {
+                return Ok(RowRoom { group_bytes, permit: Some(permit), grant: Some(grant) });
+            } else if Instant::now() >= deadline {
+                return Err(WireError::Relayed(SearchError::NoMemory.to_string()));
+            }
+            self.ledger.note_awaited();
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-}
 
-fn share(group_bytes: usize, group_count: usize) -> u32 {
-    group_bytes.saturating_mul(group_count).min(ROOM_BYTES) as u32
+    fn grantable_bytes(&self) -> usize {
+        usize::try_from(self.ledger.balance().grantable_bytes()).unwrap_or(0)
+    }
+
+    fn share(&self, group_bytes: usize, group_count: usize) -> u32 {
+        group_bytes.saturating_mul(group_count).min(self.room_bytes) as u32
+    }
 }
 
 #[cfg(test)]
@@ -60,11 +97,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_query_runs_alone_and_small_ones_never_wait() {
-        let rows = SearchRows::new();
-        let large = rows.enlarge(rows.at_once(3), ROOM_BYTES / 4, 3).await;
-        assert_eq!([large.group_bytes, rows.at_once(3).group_bytes], [usize::MAX, FREE_BYTES]);
+        let rows = SearchRows::new(Arc::default());
+        let large = rows.enlarge(rows.at_once(3), ROOM_BYTES / 4, 3).await.unwrap();
+        assert_eq!([large.group_bytes, rows.at_once(3).group_bytes], [ROOM_BYTES / 2, FREE_BYTES]);
         assert!(rows.enlarge(rows.at_once(3), 1, 3).now_or_never().is_none());
         drop(large);
-        assert_eq!(rows.enlarge(rows.at_once(3), 1, 3).await.group_bytes, 2 * FIRST_BYTES);
+        assert_eq!(rows.enlarge(rows.at_once(3), 1, 3).await.unwrap().group_bytes, 2 * FIRST_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_gets_what_is_free_and_fails_if_it_needs_more() {
+        let rows = SearchRows::new(Arc::new(Ledger::new(256 << 20, None)));
+        let room = rows.enlarge(rows.at_once(1), 1 << 30, 1).await.unwrap();
+        assert_eq!(rows.ledger.balance().part_bytes[Part::Search as usize], (COPIES * room.group_bytes) as u64);
+        assert!(rows.enlarge(room, 1 << 30, 1).await.is_err());
     }
 }

@@ -16,11 +16,13 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::command::IndexError;
+use crate::ledger::{Grant, Ledger, Part};
 use crate::random;
 use crate::replication::Replication;
 use crate::search::{Definition, Table};
 use crate::server::state::budget::{Account, Budget, Buffer};
 use crate::server::state::search_rows::SearchRows;
+use crate::task;
 
 /// Changes of definitions that one node proposes at a time. Their results must not crowd out each other's receipts.
 const CHANGING_MAX: usize = 2;
@@ -28,11 +30,14 @@ const CURSOR_COUNT_MAX: usize = 1024;
 const CURSORS_BYTES_MAX: usize = 512 << 20;
 /// Cursors may take `maxmemory-clients` divided by this.
 const BUDGET_PART: usize = 2;
+/// Cursors last for minutes, so they take at most this part of the memory that would be free without them.
+const FREE_PART: usize = 4;
 /// Ids stay below this, so that clients whose numbers are doubles send them back unchanged.
 const CURSOR_ID_END: u64 = 1 << 53;
 
 pub(crate) struct Searches {
     pub changing: Semaphore,
+    pub ledger: Arc<Ledger>,
     pub rows: SearchRows,
     query_count: AtomicU64,
     query_micros: AtomicU64,
@@ -53,6 +58,7 @@ struct Idle {
     cursor: Cursor,
     bytes: usize,
     since: Instant,
+    _grant: Grant,
 }
 
 /// The indexes of all replicas on this node, and the queries that clients have sent to it.
@@ -68,7 +74,7 @@ pub(crate) struct SearchFigures {
     /// Key slots that have yet to be scanned, counted for each index.
     pub backlog_key_slots: u64,
     pub unlinked_vectors: u64,
-    /// Indexes whose scan waits for memory, counted for each group.
+    /// Suspended indexes, counted for each group.
     pub paused: u64,
     pub cursors: usize,
     pub cursor_bytes: usize,
@@ -83,10 +89,11 @@ impl std::fmt::Debug for Searches {
 }
 
 impl Searches {
-    pub(super) fn new(budget: Arc<Budget>) -> Self {
+    pub(super) fn new(budget: Arc<Budget>, ledger: Arc<Ledger>) -> Self {
         Self {
             changing: Semaphore::new(CHANGING_MAX),
-            rows: SearchRows::new(),
+            rows: SearchRows::new(ledger.clone()),
+            ledger,
             query_count: AtomicU64::new(0),
             query_micros: AtomicU64::new(0),
             cursors: Mutex::default(),
@@ -101,7 +108,9 @@ impl Searches {
 
     /// Keeps a new cursor, and returns its id.
     pub fn open_cursor(&self, cursor: Cursor) -> Result<u64, IndexError> {
-        let bytes_max = CURSORS_BYTES_MAX.min(self.account.budget().bytes_max() / BUDGET_PART);
+        let free_bytes = usize::try_from(self.ledger.balance().free_bytes).unwrap_or(0) + self.account.bytes();
+        let bytes_max =
+            CURSORS_BYTES_MAX.min(self.account.budget().bytes_max() / BUDGET_PART).min(free_bytes / FREE_PART);
         let (bytes, mut cursors) = (cursor.table.bytes() as usize, self.cursors.lock());
         if cursors.len() >= CURSOR_COUNT_MAX {
             return Err(IndexError::TooManyCursors(CURSOR_COUNT_MAX));
@@ -111,7 +120,7 @@ impl Searches {
         let mut ids = std::iter::repeat_with(|| random::draw_u64() % CURSOR_ID_END);
         let id = ids.find(|id| *id != 0 && !cursors.contains_key(id)).expect("the draws never end");
         self.account.add(Buffer::Replies, bytes);
-        cursors.insert(id, Idle { cursor, bytes, since: Instant::now() });
+        cursors.insert(id, Idle::new(cursor, &self.ledger));
         Ok(id)
     }
 
@@ -131,7 +140,7 @@ impl Searches {
     pub fn put_back_cursor(&self, id: u64, cursor: Cursor) {
         let (bytes, mut cursors) = (cursor.table.bytes() as usize, self.cursors.lock());
         self.account.add(Buffer::Replies, bytes);
-        cursors.insert(id, Idle { cursor, bytes, since: Instant::now() });
+        cursors.insert(id, Idle::new(cursor, &self.ledger));
     }
 
     /// Called every second: drops the cursors that have been idle for too long.
@@ -140,8 +149,7 @@ impl Searches {
         let expired: Vec<_> = cursors.extract_if(.., |_, idle| idle.has_expired()).collect();
         if !expired.is_empty() {
             self.account.set(Buffer::Replies, cursors.values().map(|idle| idle.bytes).sum());
-            // Freeing has no result, so nothing has to join it.
-            tokio::task::spawn_blocking(move || drop(expired));
+            task::drop_elsewhere(expired);
         }
     }
 
@@ -165,7 +173,7 @@ impl Searches {
                 all.failures += index.stats.failures;
                 all.unlinked_vectors += index.stats.unlinked_vectors;
                 all.backlog_key_slots += index.stale_bucket_count as u64;
-                all.paused += u64::from(index.is_paused);
+                all.paused += u64::from(index.is_suspended);
             }
         }
         all
@@ -173,6 +181,12 @@ impl Searches {
 }
 
 impl Idle {
+    fn new(cursor: Cursor, ledger: &Arc<Ledger>) -> Self {
+        let (bytes, mut grant) = (cursor.table.bytes(), Grant::new(ledger, Part::Search));
+        grant.record(bytes);
+        Self { cursor, bytes: bytes as usize, since: Instant::now(), _grant: grant }
+    }
+
     fn has_expired(&self) -> bool {
         self.since.elapsed() > self.cursor.idle_time_max
     }

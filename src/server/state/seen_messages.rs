@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-use crate::raft::CallId;
+use crate::group::CallId;
 
 /// A node remembers at least this many ids, and at most twice as many.
 const REMEMBERED_COUNT: usize = 1 << 16;

@@ -14,16 +14,16 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::{Address, NodeId};
 use crate::command::{CommandNames, WireError};
 use crate::config::{Config, ConfigTable};
-use crate::raft::Group;
+use crate::group::Group;
 use crate::replication::{Replication, sample_metrics};
 use crate::script::{Program, Scripts};
-use crate::server::state::budget::Budget;
+use crate::server::state::budget::{Budget, LargeRequests};
 use crate::server::state::client_ids::{self, ClientIds};
 use crate::server::state::clients::Clients;
 use crate::server::state::departures::Departures;
 use crate::server::state::feeds::{Relay, RemoteListeners};
 use crate::server::state::functions::Functions;
-use crate::server::state::large_requests::LargeRequests;
+use crate::server::state::memory_figures::MemoryFigures;
 use crate::server::state::migrations::Migrations;
 use crate::server::state::monitors::Monitors;
 use crate::server::state::parking::Parking;
@@ -140,7 +140,8 @@ impl Shared {
         let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
         let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
-        let clients = Clients::new(ids, Budget::new(parameters.clone()));
+        let ledger = replication.replicas.ledger().clone();
+        let clients = Clients::new(ids, Budget::new(parameters.clone(), ledger.clone()));
         Self {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
@@ -148,8 +149,8 @@ impl Shared {
             pubsub: Subscriptions::new(parameters.clone(), plain_relay, remote_listeners.clone()),
             monitors: Monitors::new(parameters.clone(), remote_listeners.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
-            tracker: Tracker::new(parameters.clone(), relay.clone()),
-            searches: Searches::new(clients.budget.clone()),
+            tracker: Tracker::new(parameters.clone(), relay.clone(), ledger.clone()),
+            searches: Searches::new(clients.budget.clone(), ledger.clone()),
             clients,
             relay,
             remote_listeners,
@@ -174,7 +175,7 @@ impl Shared {
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),
-            scripts: Scripts::default(),
+            scripts: Scripts::new(ledger.clone()),
             script_flushes: ScriptFlushes::new(Timestamp::wall_now()),
             functions: Functions::default(),
             running_scripts: RunningScripts::default(),
@@ -251,6 +252,10 @@ impl Shared {
         self.searches.figures(&self.replication)
     }
 
+    pub(crate) fn memory_figures(&self) -> MemoryFigures {
+        MemoryFigures::of(self.replication.replicas.ledger())
+    }
+
     /// From the other nodes, and to them.
     pub fn peer_bytes(&self) -> (u64, u64) {
         let peers = self.replication.peers.states();
@@ -272,6 +277,7 @@ impl Shared {
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);
         node.memory_max_bytes.set(memory.max_bytes as f64);
+        self.memory_figures().set_gauges(node);
         node.memory_log_bytes.set(replication.replicas.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLock;
 
+use crate::collections::SortedMap;
 use crate::command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
 use crate::config::ConfigTable;
 use crate::metrics::PubsubMetrics;
@@ -83,7 +84,7 @@ struct Registry {
     by_name: [BTreeMap<Name, Subscribers>; 3],
     by_client: BTreeMap<u64, [BTreeSet<Name>; 3]>,
     /// The shard channels of each slot that has any.
-    by_slot: BTreeMap<Slot, BTreeSet<Name>>,
+    by_slot: SortedMap<Slot, BTreeSet<Name>>,
     bytes: usize,
     /// The lengths of the patterns of all subscriptions, each plus one.
     pattern_bytes: usize,

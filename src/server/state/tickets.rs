@@ -1,6 +1,5 @@
-//! Issues the tickets of the writes that this node forwards (`raft/outcomes/`). Hot path.
+//! Issues the tickets of the writes that this node forwards (`group/outcomes/`). Hot path.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, NodeId};
-use crate::raft::{CallId, CallTicket, Floor};
+use crate::collections::SortedMap;
+use crate::group::{CallId, CallTicket, Floor};
 use crate::random;
 
 /// An older floor is not used. It would be safe, but a replica that has been sent a snapshot since could prove nothing.
@@ -30,7 +30,7 @@ pub struct IssuedTicket {
 #[derive(Debug, Default)]
 struct State {
     last_number: u64,
-    groups: BTreeMap<GroupId, GroupCalls>,
+    groups: SortedMap<GroupId, GroupCalls>,
 }
 
 #[derive(Debug, Default)]

@@ -10,6 +10,8 @@ use smallvec::SmallVec;
 
 /// The most memory of the table, whatever `tracking-table-max-keys` says.
 const TABLE_BYTES_MAX: usize = 256 << 20;
+/// The same, as a part of the node's memory limit. The table lasts, so it counts as overhead and takes no grant.
+const LIMIT_PART: u64 = 32;
 /// What a key takes in the table beside its name, and what each of its readers takes.
 const KEY_BYTES: usize = 96;
 const READER_BYTES: usize = size_of::<u64>();
@@ -57,9 +59,10 @@ impl TrackedKeys {
     }
 
     /// A key that has to go because the table is too large. `key_count_max` of 0 means any number.
-    pub fn next_victim(&mut self, key_count_max: usize) -> Option<Bytes> {
+    pub fn next_victim(&mut self, key_count_max: usize, limit_bytes: u64) -> Option<Bytes> {
         let bytes = self.name_bytes + self.key_count() * KEY_BYTES + self.item_count * READER_BYTES;
-        if bytes <= TABLE_BYTES_MAX && (key_count_max == 0 || self.key_count() <= key_count_max) {
+        let bytes_max = TABLE_BYTES_MAX.min((limit_bytes / LIMIT_PART) as usize);
+        if bytes <= bytes_max && (key_count_max == 0 || self.key_count() <= key_count_max) {
             return None;
         }
         let mut later = self.readers.range::<[u8], _>((Bound::Excluded(&self.hand[..]), Bound::Unbounded));
@@ -79,18 +82,18 @@ mod tests {
             table.add(Bytes::from(key), client);
         }
         assert_eq!((table.key_count(), table.item_count()), (3, 4));
-        assert_eq!([table.next_victim(0), table.next_victim(3)], [None, None]);
-        assert_eq!([(); 4].map(|()| table.next_victim(2).unwrap()), ["a", "b", "c", "a"]);
+        assert_eq!([table.next_victim(0, u64::MAX), table.next_victim(3, u64::MAX)], [None, None]);
+        assert_eq!([(); 4].map(|()| table.next_victim(2, u64::MAX).unwrap()), ["a", "b", "c", "a"]);
         assert_eq!(table.remove(b"a")[..], [1, 2]);
-        assert_eq!((table.next_victim(2), table.item_count()), (None, 2));
+        assert_eq!((table.next_victim(2, u64::MAX), table.item_count()), (None, 2));
     }
 
     #[test]
     fn long_keys_fill_the_table_before_their_number_does() {
         let (mut table, long) = (TrackedKeys::default(), Bytes::from(vec![0; TABLE_BYTES_MAX]));
         table.add(long.clone(), 1);
-        assert!(table.next_victim(0).is_some());
+        assert!(table.next_victim(0, u64::MAX).is_some());
         table.remove(&long);
-        assert!(table.next_victim(0).is_none());
+        assert!(table.next_victim(0, u64::MAX).is_none());
     }
 }

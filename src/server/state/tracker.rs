@@ -16,14 +16,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::cluster::NodeId;
+use crate::collections::CollectTree;
 use crate::config::ConfigTable;
+use crate::group::Observation;
 use crate::keyspace::{Change, Event};
+use crate::ledger::Ledger;
 use crate::protocol::{Protocol, Reply};
-use crate::raft::Observation;
 use crate::server::state::clients::Client;
 use crate::server::state::feeds::Relay;
 use crate::server::state::mailbox::Push;
 use crate::server::state::tracked_keys::TrackedKeys;
+use crate::task;
 
 /// The most keys that are evicted one by one at a time. A table that is further beyond its limit is emptied.
 const EVICTIONS_MAX: usize = 10_000;
@@ -86,6 +89,7 @@ pub struct Tracker {
 
 #[derive(Debug)]
 struct State {
+    ledger: Arc<Ledger>,
     parameters: Arc<ConfigTable>,
     clients: BTreeMap<u64, Tracking>,
     keys: TrackedKeys,
@@ -105,9 +109,14 @@ struct Tracking {
 type Broadcasts = BTreeMap<Bytes, BTreeMap<Bytes, Option<u64>>>;
 
 impl Tracker {
-    pub fn new(parameters: Arc<ConfigTable>, relay: Arc<Relay>) -> Self {
-        let state =
-            State { parameters, clients: BTreeMap::new(), keys: TrackedKeys::default(), prefixes: BTreeMap::new() };
+    pub(crate) fn new(parameters: Arc<ConfigTable>, relay: Arc<Relay>, ledger: Arc<Ledger>) -> Self {
+        let state = State {
+            parameters,
+            ledger,
+            clients: BTreeMap::new(),
+            keys: TrackedKeys::default(),
+            prefixes: BTreeMap::new(),
+        };
         Self { state: Mutex::new(state), is_in_use: AtomicBool::new(false), relay }
     }
 
@@ -269,7 +278,7 @@ impl State {
     /// Sends one push with all changed keys to each client with this prefix.
     fn broadcast(&mut self, prefix: &[u8], changed: &BTreeMap<Bytes, Option<u64>>) {
         let all: Vec<&[u8]> = changed.keys().map(|key| &key[..]).collect();
-        let authors: BTreeSet<u64> = changed.values().flatten().copied().collect();
+        let authors: BTreeSet<u64> = changed.values().flatten().copied().collect_tree();
         let mut push = invalidation(&self.parameters, Some(&all));
         for id in &self.prefixes[&prefix.len()][prefix] {
             let tracking = self.clients.get_mut(id).expect("a client's prefixes are removed with it");
@@ -294,7 +303,7 @@ impl State {
     fn trim(&mut self) {
         let key_count_max = self.parameters.tunables().tracking_table_max_keys;
         for _ in 0..=EVICTIONS_MAX {
-            let Some(key) = self.keys.next_victim(key_count_max) else { return };
+            let Some(key) = self.keys.next_victim(key_count_max, self.ledger.limit_bytes()) else { return };
             self.invalidate(&key, None);
         }
         self.invalidate_all();
@@ -302,10 +311,8 @@ impl State {
 
     fn clear_keys(&mut self) {
         let keys = std::mem::take(&mut self.keys);
-        if keys.key_count() > FREED_IN_PLACE_KEYS_MAX
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn_blocking(move || drop(keys));
+        if keys.key_count() > FREED_IN_PLACE_KEYS_MAX {
+            task::drop_elsewhere(keys);
         }
     }
 

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::acl::{DEFAULT_USER, Permissions, User};
 use crate::cluster::{StoredUser, StoredUsers, UserEdits};
+use crate::collections::CollectTree;
 use crate::command::{Denial, SubscriptionKind};
 use crate::config::PubsubDefault;
 use crate::server::state::clients::{Client, ClientFilter, Signal};
@@ -167,5 +168,5 @@ fn accounts_of(users: &StoredUsers, before: &Accounts) -> Accounts {
         });
         Arc::new(Account { permissions: Arc::new(Permissions::new(name, &user)), user, stored: stored.cloned() })
     };
-    users.iter().map(|(name, _)| name).chain([DEFAULT_USER]).map(|name| (name.to_vec(), account(name))).collect()
+    users.iter().map(|(name, _)| name).chain([DEFAULT_USER]).map(|name| (name.to_vec(), account(name))).collect_tree()
 }

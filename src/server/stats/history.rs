@@ -21,10 +21,17 @@ pub struct TrafficSample {
     pub requests_per_second: f64,
     pub hits: u64,
     pub misses: u64,
-    /// The number of commands in each latency bucket, by the bucket's upper bound in microseconds.
+    /// The execution times of commands, as in [`Durations`].
     pub latencies: BTreeMap<u64, u64>,
     pub used_bytes: u64,
+    /// The commit times of log entries. Release 0.4 does not expect them, so peers ask for them separately.
+    #[serde(skip)]
+    pub commits: Durations,
 }
+
+/// The count in each bucket, by the bucket's upper bound in microseconds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Durations(pub(crate) BTreeMap<u64, u64>);
 
 impl History {
     pub fn push(&self, sample: TrafficSample) {
@@ -52,16 +59,36 @@ impl TrafficSample {
         self.hits += other.hits;
         self.misses += other.misses;
         self.used_bytes += other.used_bytes;
-        for (bound, count) in &other.latencies {
-            *self.latencies.entry(*bound).or_default() += count;
-        }
+        other.latencies.iter().for_each(|(bound, count)| *self.latencies.entry(*bound).or_default() += count);
+        self.commits.add(other.commits.buckets());
     }
 
-    /// At most 25 % too high. `None` if no command was timed.
+    /// Of the commands' execution times.
     pub fn percentile_us(&self, percent: u64) -> Option<u64> {
-        let rank = (self.latencies.values().sum::<u64>() * percent).div_ceil(100);
+        Durations(self.latencies.clone()).percentile_us(percent)
+    }
+}
+
+impl Durations {
+    pub fn add(&mut self, buckets: impl Iterator<Item = (u64, u64)>) {
+        buckets.filter(|(_, count)| *count > 0).for_each(|(bound, count)| *self.0.entry(bound).or_default() += count);
+    }
+
+    pub fn since(&self, before: &Self) -> Self {
+        let (mut added, count_before) = (Self::default(), |bound| before.0.get(&bound).copied().unwrap_or(0));
+        added.add(self.buckets().map(|(bound, count)| (bound, count.saturating_sub(count_before(bound)))));
+        added
+    }
+
+    fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.0.iter().map(|(bound, count)| (*bound, *count))
+    }
+
+    /// At most 25 % too high. `None` if nothing was timed.
+    pub fn percentile_us(&self, percent: u64) -> Option<u64> {
+        let rank = (self.0.values().sum::<u64>() * percent).div_ceil(100);
         let mut seen = 0;
-        self.latencies.iter().find_map(|(bound, count)| {
+        self.0.iter().find_map(|(bound, count)| {
             seen += count;
             (seen >= rank).then_some(*bound)
         })

@@ -1,11 +1,12 @@
 //! Latency events (LATENCY LATEST, HISTORY, RESET): the last 160 spikes of each kind, as Redis's latency monitor keeps
 //! them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
+use crate::collections::SortedMap;
 use crate::command::{Flag, Row};
 use crate::metrics::WriteStage;
 
@@ -73,7 +74,7 @@ pub struct LatencySeries {
 }
 
 #[derive(Debug, Default)]
-pub struct Latency(Mutex<BTreeMap<LatencyEvent, LatencySeries>>);
+pub struct Latency(Mutex<SortedMap<LatencyEvent, LatencySeries>>);
 
 impl Latency {
     /// Called only for events over the threshold, which are rare by definition.
@@ -94,7 +95,7 @@ impl Latency {
         }
     }
 
-    pub fn all(&self) -> BTreeMap<LatencyEvent, LatencySeries> {
+    pub fn all(&self) -> SortedMap<LatencyEvent, LatencySeries> {
         self.0.lock().clone()
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::raft::Group;
+use crate::group::Group;
 use crate::replication::Replication;
 use crate::simulation::invariants::equal_replicas::EqualReplicas;
 use crate::simulation::invariants::installs::Installs;

@@ -1,11 +1,12 @@
 //! Checks that replicas that have applied the same entries hold the same data, slots and time, whatever restarts and
 //! snapshot installs they went through.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::Group;
+use crate::collections::SortedMap;
+use crate::group::Group;
 use crate::simulation::invariants::Seen;
 use crate::slot::KeySlot;
 
@@ -53,7 +54,7 @@ impl EqualReplicas {
 
 /// `None` while the replicas of a group, `replicas` of them, are not at the same entry.
 pub fn compare(all: &[Seen], replicas: usize) -> Option<Result<(), String>> {
-    let mut groups = BTreeMap::<GroupId, Vec<(usize, &Group)>>::new();
+    let mut groups = SortedMap::<GroupId, Vec<(usize, &Group)>>::new();
     for seen in all {
         for group in &seen.groups {
             groups.entry(group.id()).or_default().push((seen.node, &**group));

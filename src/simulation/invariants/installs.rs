@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::{Group, Witnessed};
+use crate::group::{Group, Witnessed};
 
 #[derive(Default)]
 pub struct Installs {

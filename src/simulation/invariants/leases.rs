@@ -1,12 +1,11 @@
 //! At any moment at most one node may answer a group's reads from its own state.
 
-use std::collections::BTreeMap;
-
 use crate::cluster::GroupId;
-use crate::raft::Group;
+use crate::collections::SortedMap;
+use crate::group::Group;
 
 #[derive(Default)]
-pub struct Leases(BTreeMap<GroupId, usize>);
+pub struct Leases(SortedMap<GroupId, usize>);
 
 impl Leases {
     pub fn begin_step(&mut self) {

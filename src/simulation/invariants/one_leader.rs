@@ -1,10 +1,10 @@
 //! Checks that a log never goes back to an earlier leadership (Raft section 5.4). With openraft's ids a leadership is
-//! a term and a replica, so one term may have two leaderships in succession.
+//! a term and a replica, so one term may have two leaderships in succession. Also checks that a leader has its keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::GroupId;
-use crate::raft::{Group, Witnessed};
+use crate::group::{Group, Witnessed};
 
 type Leadership = (u64, u64);
 
@@ -18,6 +18,9 @@ pub struct OneLeader {
 impl OneLeader {
     pub fn look(&mut self, node: usize, group: &Group, applied: &[Witnessed]) -> Result<(), String> {
         let id = group.id();
+        if group.state().progress.lacks_keys() && group.leadership().is_some() {
+            return Err(format!("group {id}: node {node} is elected without its keys"));
+        }
         self.seen.extend(group.elected().map(|leadership| (id, leadership)));
         for entry in applied {
             let (leader, index) = (entry.log_id.leader_id, entry.log_id.index);

@@ -2,7 +2,7 @@
 //! and that the final owner is the group that the topology names.
 
 use crate::cluster::GroupId;
-use crate::raft::Held;
+use crate::group::Held;
 use crate::simulation::invariants::Seen;
 use crate::slot::{SLOT_COUNT, Slot};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::GroupId;
-use crate::raft::{Group, LogId, Witnessed};
+use crate::group::{Group, Witnessed};
+use crate::raft::LogId;
 
 #[derive(Default)]
 pub struct Prefixes {

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
-use crate::raft::{Group, Witnessed};
+use crate::collections::SortedMap;
+use crate::group::{Group, Witnessed};
 
 #[derive(Default)]
 pub struct Time {
     stamps: BTreeMap<(GroupId, u64), Timestamp>,
     /// The last that a read was answered by.
-    read: BTreeMap<GroupId, Timestamp>,
+    read: SortedMap<GroupId, Timestamp>,
 }
 
 impl Time {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::cluster::{GroupId, MetaRole, MoveId, ReplicaId};
 use crate::config::Storage;
-use crate::raft::{Group, Held};
+use crate::group::{Group, Held};
 use crate::replication::Route;
 use crate::simulation::invariants::Seen;
 use crate::simulation::world::{SETTLING_MS, World};

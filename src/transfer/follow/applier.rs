@@ -13,11 +13,13 @@ use super::link::{Link, LinkError};
 use super::snapshot::{Values, read_snapshot};
 use super::spool::{BUFFER_BYTES, Spool};
 use crate::cluster::LinkState;
+use crate::collections::CollectTree;
 use crate::command::{ChannelKind, OpCode, parse_integer};
+use crate::group::{FollowFence, FollowOp, ResumePoint};
 use crate::protocol::OwnedArgs;
-use crate::raft::{FollowFence, FollowOp, ResumePoint};
 use crate::rdb::file::Record;
 use crate::server::{publish, replay_index_edit, reset_libraries};
+use crate::task;
 use crate::transfer::replay::{CommandReader, IndexStep, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -145,7 +147,8 @@ impl<'a> Applier<'a> {
         let (group, fence) = (self.link.group.clone(), FollowFence::Link { version: self.version, has_transaction });
         let (offset, last) =
             (point.as_ref().map(|point| point.offset), point.map_or(FollowOp::Load, FollowOp::Advance));
-        let is_applied = self.link.group.runtime.spawn(async move { group.submit_following(ops, last, fence).await });
+        let is_applied =
+            task::spawn_on(&self.link.group.runtime, async move { group.submit_following(ops, last, fence).await });
         self.in_flight =
             Some(InFlight { is_applied, spooled_bytes: self.spool.figures().read_bytes, offset, messages });
         self.version += 1;
@@ -199,7 +202,7 @@ impl<'a> Applier<'a> {
         let Link { shared, group, .. } = self.link;
         while let Some(edit) = step.edit(shared.replication.replicas.newest_topology().indexes()) {
             let shared = shared.clone();
-            let changing = group.runtime.spawn(async move { replay_index_edit(edit, &shared).await });
+            let changing = task::spawn_on(&group.runtime, async move { replay_index_edit(edit, &shared).await });
             match group.runtime.block_on(changing).unwrap_or(Ok(false)) {
                 Ok(true) => break,
                 Ok(false) => self.link.pause(RETRY_PAUSE)?,
@@ -217,14 +220,15 @@ impl<'a> Applier<'a> {
         let Link { shared, group, .. } = self.link;
         let known = shared.replication.settings.libraries_blocking();
         let mut sources: Sources =
-            known.iter().map(|library| (library.name.clone(), library.source.to_vec())).collect();
+            known.iter().map(|library| (library.name.clone(), library.source.to_vec())).collect_tree();
         steps.into_iter().try_for_each(|step| step.apply(&mut sources))?;
         let mut pause = Duration::ZERO;
         loop {
             self.link.pause(std::mem::replace(&mut pause, RETRY_PAUSE))?;
             let (shared, sources) = (shared.clone(), sources.values().cloned().collect());
-            let changed =
-                group.runtime.block_on(group.runtime.spawn(async move { reset_libraries(sources, &shared).await }));
+            let changed = group
+                .runtime
+                .block_on(task::spawn_on(&group.runtime, async move { reset_libraries(sources, &shared).await }));
             if changed.unwrap_or(Ok(false)).map_err(|error| ReplayError::failed("function", error))? {
                 return Ok(());
             }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::ClientError;
 use crate::cluster::LinkStatus;
-use crate::raft::{FollowSource, Group};
+use crate::group::{FollowSource, Group};
 use crate::rdb::file::FileError;
 use crate::server::Shared;
 use crate::tls::TlsError;

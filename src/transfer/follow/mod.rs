@@ -7,7 +7,7 @@
 //!        ◄── acknowledgements ◄── committed offset ──┘
 //! ```
 //! `supervisor` starts and retries `link`s, `handshake` asks for the stream, and `snapshot` reads what may precede it.
-//! The replicated side is in `raft/state_machine/following.rs` and `raft/group/following.rs`.
+//! The replicated side is in `group/state_machine/following.rs` and `group/replica/following.rs`.
 
 mod applier;
 mod feed;

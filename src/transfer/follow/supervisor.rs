@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
 use super::applier::Applier;
@@ -15,8 +16,9 @@ use super::link::{Link, LinkError};
 use super::snapshot::check_snapshot;
 use super::spool::{BUFFER_BYTES, Spool};
 use crate::cluster::{LinkState, LinkStatus};
-use crate::raft::{FollowFence, FollowOp};
+use crate::group::{FollowFence, FollowOp};
 use crate::server::Shared;
+use crate::task::{self, Spawn};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -40,7 +42,7 @@ pub async fn keep_link(shared: Arc<Shared>) {
                 Some(Held(Arc::new(link)))
             });
             if let Some(link) = held.as_ref().map(|Held(link)| link.clone()) {
-                threads.spawn_blocking(move || run(&link));
+                threads.start(task::spawn_blocking(move || run(&link)).map(drop));
             }
         }
         tokio::select! {
@@ -110,7 +112,7 @@ fn log_stop(link: &Link, reason: &str) -> bool {
     let fence = FollowFence::Link { version: group.read_following(|state| state.version), has_transaction: false };
     let (runtime, logged) =
         (&link.group.runtime, async move { group.submit_following(BytesMut::new(), op, fence).await });
-    link.is_wanted() && runtime.block_on(runtime.spawn(logged)).unwrap_or(false)
+    link.is_wanted() && runtime.block_on(task::spawn_on(runtime, logged)).unwrap_or(false)
 }
 
 impl Drop for Held {

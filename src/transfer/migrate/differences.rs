@@ -7,6 +7,7 @@ use super::checks::{setting, setting_value};
 use super::error::MigrateError;
 use super::sides::{Info, Sides};
 use crate::acl::{DEFAULT_USER, RuleError, User, split_words};
+use crate::collections::CollectTree;
 use crate::command::table;
 use crate::config::{KeyspaceEvents, PubsubDefault};
 use crate::protocol::Frame;
@@ -139,7 +140,7 @@ impl Differences {
         let names = statistics.lines().filter_map(|line| line.strip_prefix("cmdstat_")?.split([':', '|']).next());
         let missing =
             names.filter(|name| table::lookup(name.as_bytes()).is_none() && !INTERNAL_COMMANDS.contains(name));
-        let missing: BTreeSet<_> = missing.map(|name| quoted(name.to_uppercase().as_bytes())).collect();
+        let missing: BTreeSet<_> = missing.map(|name| quoted(name.to_uppercase().as_bytes())).collect_tree();
         if !missing.is_empty() {
             let names = Vec::from_iter(missing).join(", ");
             self.findings.push(format!("The source has been sent commands that Kvorum lacks: {names}."));
@@ -179,7 +180,7 @@ fn users(reply: Frame) -> Users {
         let rules: Vec<_> = words.filter(|rule| *rule != ALL_DATABASES).collect();
         Some((name, User::new(PubsubDefault::Resetchannels).with(&rules, PubsubDefault::Resetchannels)))
     };
-    lines.into_iter().filter_map(parse).collect()
+    lines.into_iter().filter_map(parse).collect_tree()
 }
 
 /// `None` if the cluster refuses the command.

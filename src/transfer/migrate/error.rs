@@ -36,7 +36,7 @@ pub enum MigrateError {
          data may be deleted, send FLUSHALL and FUNCTION FLUSH to the cluster, and run this command again."
     )]
     NotEmpty,
-    #[error("the source's data takes {}, and maxmemory is {} on a node; raise that first", HumanBytes(*.needed), HumanBytes(*.limit))]
+    #[error("the source's data takes {}, and the capacity or maxmemory is {} on a node; raise that first", HumanBytes(*.needed), HumanBytes(*.limit))]
     Room { needed: u64, limit: u64 },
     #[error("the cluster follows another server, {0}; send it REPLICAOF with the new address first")]
     OtherSource(String),

@@ -14,7 +14,7 @@ use crate::protocol::{Args, IntegerText, OwnedArgs};
 use crate::rdb::file::StoredKey;
 use crate::slot::KeySlot;
 use crate::transfer::rebuild::{Piece, rebuild};
-use crate::transfer::time_series::{lost_rules, needs_pieces};
+use crate::transfer::time_series::{RuleReach, lost_rules, needs_pieces};
 
 /// A batch is full at either number. One unit may take it beyond them.
 const BATCH_COMMANDS_MAX: usize = 8000;
@@ -80,8 +80,8 @@ impl Writes {
         mut empty: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
         // § Without the rule, the later writes to its source would not reach its destination.
-        if let Some(rule) = lost_rules(key).into_iter().next() {
-            return Err(ReplayError::LostRule(rule).into());
+        if let Some(rule) = lost_rules(key, RuleReach::of_cluster(1, self.level)).into_iter().next() {
+            return Err(ReplayError::LostRule(rule.text).into());
         }
         self.database = key.database;
         let mut run = |command: &[u8], arguments: &[&[u8]]| {

@@ -1,16 +1,26 @@
 // The parts of the JSON reports (../reports.rs, ../top_keys.rs) that the page uses, for the type checker.
 
 export interface Cluster {
-  health: { state: 'healthy' | 'degraded' | 'unavailable'; summary: string };
+  health: Health;
   version: string;
   epoch: number;
   asked: string;
   paused: boolean;
   nodes: Member[];
+  proxies: { id: string; address: string; connected: boolean }[];
+  conditions: { node: string; disk_free_bytes: number | null }[];
   groups: Group[];
   moves: Move[];
   zone_warnings: string[];
   search: Search;
+  memory: Record<`${string}_bytes`, number>;
+}
+
+export interface Health {
+  state: 'healthy' | 'degraded' | 'unavailable';
+  severity: 'warning' | 'critical' | null;
+  summary: string;
+  troubles: { text: string; advice: string | null }[];
 }
 
 export interface Search {
@@ -73,6 +83,8 @@ export interface Sample {
   requests_per_second: number;
   p50_us: number | null;
   p99_us: number | null;
+  commit_p50_us: number | null;
+  commit_p99_us: number | null;
   hit_ratio: number | null;
   used_bytes: number;
 }

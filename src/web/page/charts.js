@@ -1,4 +1,4 @@
-// The four charts. Pointing at one of them shows that moment's values in all.
+// The charts. Pointing at one of them shows that moment's values in all.
 
 /** @import { Sample } from './api.js' */
 import { byId, element, update } from './dom.js';
@@ -31,6 +31,14 @@ const CHARTS = [
     text: format.micros,
     top: roundUp,
     scale: Math.log1p,
+  },
+  {
+    title: 'Commit of a write',
+    field: 'commit_p99_us',
+    median: 'commit_p50_us',
+    unit: 'p99',
+    text: format.micros,
+    top: roundUp,
   },
   { title: 'Hit ratio', field: 'hit_ratio', unit: 'of reads', text: format.percent, top: () => 1 },
   {

@@ -22,6 +22,12 @@ export const day = new Intl.DateTimeFormat('en-GB', { month: 'short', day: 'nume
 /** @type {(value: number, noun: string) => string} */
 export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? '' : 's'}`;
 
+/**
+ * A clause that begins with an address keeps its case.
+ * @type {(clause: string) => string}
+ */
+export const sentence = (clause) => `${clause.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase())}.`;
+
 /** @type {Format} */
 export const bytes = (value) => scaled(value, 1024, ['B', 'KiB', 'MiB', 'GiB', 'TiB']);
 

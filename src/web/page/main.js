@@ -1,18 +1,18 @@
 // Polls the node's API and shows the answers. All URLs are relative, so the page also works behind a path prefix.
 
-/** @import { Cluster, Events, SlotMap, Traffic } from './api.js' */
+/** @import { Cluster, Events, Health, SlotMap, Traffic } from './api.js' */
 import { pointAtChart, showCharts } from './charts.js';
-import { byId, update } from './dom.js';
-import { plural, time } from './format.js';
+import { byId, element, update } from './dom.js';
+import { plural, sentence, time } from './format.js';
 import { findKeys } from './keys.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
-import { showEvents, showGroups, showNodes, showSearch } from './tables.js';
+import { showEvents, showGroups, showMemory, showNodes, showProxies, showSearch } from './tables.js';
 
 /** @typedef {{ cluster: Cluster, events: Events, slots: SlotMap, traffic: Traffic }} Reports */
 
 const POLL_MS = 2000;
 const ANSWER_MS_MAX = 5000;
-const TONES = { healthy: 'good', degraded: 'warn', unavailable: 'bad' };
+const TONES = { none: 'good', warning: 'warn', critical: 'bad' };
 
 /** The node answers, but has no report yet. */
 class NotServing extends Error {}
@@ -34,14 +34,17 @@ async function report(name) {
 async function refresh() {
   const [cluster, traffic, events] = await Promise.all([report('cluster'), report('traffic'), report('events')]);
   if (slotMap?.epoch !== cluster.epoch) slotMap = await report('slots');
-  const address = cluster.nodes.find((node) => node.id === cluster.asked)?.address ?? location.host;
+  const address =
+    [...cluster.nodes, ...cluster.proxies].find((node) => node.id === cluster.asked)?.address ?? location.host;
   byId('source').textContent = `${cluster.version} · as seen from ${address}`;
   document.title = `Kvorum: ${cluster.health.state}`;
-  showHealth(TONES[cluster.health.state], cluster.health.summary, facts(cluster));
+  showHealth(TONES[cluster.health.severity ?? 'none'], cluster.health.summary, facts(cluster), cluster.health.troubles);
   showCharts(traffic.samples);
   showNodes(cluster, traffic);
+  showProxies(cluster, traffic);
   showSlots(cluster, slotMap);
   showGroups(cluster);
+  showMemory(cluster);
   showSearch(cluster);
   showEvents(events);
   byId('details').hidden = false;
@@ -57,14 +60,18 @@ function facts(cluster) {
   const parts = [`${bound}${plural(keyCount, 'key')} in ${plural(groups.length, 'group')}`];
   const moveCount = activeMoves(cluster).length;
   if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} moving`);
+  if (cluster.nodes.length === 1) parts.push('no other node has a copy');
   if (cluster.paused) parts.push('rebalancing is paused');
   return [...parts, ...cluster.zone_warnings].join(' · ');
 }
 
-/** @type {(tone: string, summary: string, detail: string) => void} */
-function showHealth(tone, summary, detail) {
+/** @type {(tone: string, summary: string, detail: string, troubles?: Health['troubles']) => void} */
+function showHealth(tone, summary, detail, troubles = []) {
   byId('health').className = tone;
   update(byId('summary'), [new Text(summary)]);
+  const lines = troubles.map(({ text, advice }) => `${summary.includes(text) ? '' : sentence(text)} ${advice ?? ''}`);
+  const items = lines.filter((line) => line.trim()).map((line) => element('li', '', line));
+  update(byId('troubles'), items);
   update(byId('facts'), [new Text(detail)]);
 }
 

@@ -1,8 +1,8 @@
-// The lists of nodes, groups and events, and the figures of search indexes.
+// The lists of nodes, proxies, groups and events, and the figures of memory and of search indexes.
 
 /** @import { Cluster, Events, Member, Replica, Traffic } from './api.js' */
 import { byId, element, groupLabel, update } from './dom.js';
-import { bytes, count, day, duration, optional, time } from './format.js';
+import { bytes, count, day, duration, optional, plural, time } from './format.js';
 
 /** @type {Record<Member['state'], string>} */
 const TONES = {
@@ -10,14 +10,17 @@ const TONES = {
   joining: 'warn',
   leaving: 'warn',
   returned: 'warn',
-  full: 'warn',
+  full: 'bad',
   down: 'bad',
   lost: 'bad',
 };
 
+/** @type {(a: { address: string }, b: { address: string }) => number} */
+const byAddress = (a, b) => a.address.localeCompare(b.address, 'en', { numeric: true });
+
 /** @type {(cluster: Cluster, traffic: Traffic) => void} */
 export function showNodes(cluster, traffic) {
-  const nodes = [...cluster.nodes].sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  const nodes = [...cluster.nodes].sort(byAddress);
   const hasZones = nodes.some((node) => node.zone);
   const hasHistory = nodes.some((node) => typeof node.history_seconds === 'number');
   const rows = nodes.map((node) => {
@@ -30,14 +33,35 @@ export function showNodes(cluster, traffic) {
       optional(figures?.requests_per_second, count),
       optional(figures?.clients, count),
       memoryUse(node),
+      optional(cluster.conditions.find((condition) => condition.node === node.id)?.disk_free_bytes, bytes),
       optional(figures?.uptime_seconds, duration),
       figures?.version ?? '–',
       ...(hasZones ? [node.zone ?? '–'] : []),
       ...(hasHistory ? [optional(node.history_seconds ?? undefined, duration)] : []),
     ];
   });
-  const headings = ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Uptime', 'Version'];
+  const headings = ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Free disk', 'Uptime', 'Version'];
   showTable('nodes', [...headings, ...(hasZones ? ['Zone'] : []), ...(hasHistory ? ['History'] : [])], rows);
+}
+
+/** @type {(cluster: Cluster, traffic: Traffic) => void} */
+export function showProxies({ proxies, asked }, traffic) {
+  const reported = new Map(traffic.nodes.map((node) => [node.id, node]));
+  const rows = [...proxies].sort(byAddress).map(({ id, address, connected }) => {
+    const figures = reported.get(id);
+    return [
+      element('span', '', address, ' ', element('small', '', id === asked ? 'this proxy' : '')),
+      connected ? element('span', 'badge good', 'up') : element('span', 'badge warn', 'away'),
+      optional(figures?.requests_per_second, count),
+      optional(figures?.clients, count),
+      optional(figures?.uptime_seconds, duration),
+      figures?.version ?? '–',
+    ];
+  });
+  const clientCount = proxies.reduce((sum, { id }) => sum + (reported.get(id)?.clients ?? 0), 0);
+  byId('proxies-card').hidden = proxies.length === 0;
+  update(byId('proxy-clients'), [new Text(plural(clientCount, 'client'))]);
+  showTable('proxies', ['Address', 'State', 'Requests/s', 'Clients', 'Uptime', 'Version'], rows);
 }
 
 /** @type {(cluster: Cluster) => void} */
@@ -56,6 +80,13 @@ export function showGroups(cluster) {
     ];
   });
   showTable('groups', ['Group', 'Leader', 'Replicas', 'Slots', 'Keys', 'Lag (entries)'], rows);
+}
+
+/** @type {(cluster: Cluster) => void} */
+export function showMemory({ memory }) {
+  const sums = ['Limit', 'Charge', 'Free', 'Capacity', 'Overhead'];
+  const headings = [...sums, 'Clients', 'Writes', 'Log', 'Transfers', 'Scripts', 'Search'];
+  showTable('memory', headings, [headings.map((name) => bytes(memory[`${name.toLowerCase()}_bytes`]))]);
 }
 
 /** @type {(cluster: Cluster) => void} */

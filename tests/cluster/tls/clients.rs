@@ -2,8 +2,8 @@
 
 use std::io::{Read, Write};
 
-use super::setup::{Authority, LIMIT, Site, large_value};
-use crate::cluster::harness::{Cluster, encode};
+use crate::harness::tls::{Authority, Site, large_value};
+use crate::harness::{Cluster, LONG_WAIT, encode};
 
 #[test]
 fn a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
@@ -92,7 +92,7 @@ fn an_unfinished_handshake_counts_as_a_client_until_its_time_is_up() {
     let mut operator = site.connect(node);
     assert_eq!(operator.call(&["CONFIG", "SET", "maxclients", "2"]), "OK");
     assert!(site.connect(node).call(&["PING"]).starts_with("ERR max number of clients"));
-    stalled.set_timeout(LIMIT);
+    stalled.set_timeout(LONG_WAIT);
     assert_eq!(stalled.reader().read(&mut [0]).unwrap(), 0);
     site.wait_for(node, &["PING"], "PONG");
 }

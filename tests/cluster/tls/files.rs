@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use super::setup::{Authority, LIMIT, Site};
-use crate::cluster::harness::{Cluster, eventually};
-use crate::cluster::settings::{kvorum, outcome};
+use crate::harness::launch::{kvorum, outcome};
+use crate::harness::tls::{Authority, Site};
+use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 #[test]
 fn a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arranged() {
@@ -56,7 +56,7 @@ fn info_and_metrics_show_when_the_certificates_in_use_expire() {
     let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     for (name, at) in [("server", 2_493_072_000), ("client", 2_493_072_000), ("ca", 4_102_444_800_u64)] {
         let line = format!("kvorum_tls_expiry_timestamp_seconds{{certificate=\"{name}\"}} {at}\n");
-        eventually(LIMIT, metrics, || metrics().contains(&line));
+        eventually(LONG_WAIT, metrics, || metrics().contains(&line));
         let (before, info) = (now(), site.connect(node).call(&["INFO"]));
         let left = info.lines().find_map(|line| line.strip_prefix(&format!("tls_{name}_cert_expires_in_seconds:")));
         assert!((before..=now()).contains(&(at - left.unwrap().parse::<u64>().unwrap())), "{info}");
@@ -81,12 +81,12 @@ fn what_openssl_makes_is_served_or_refused_with_advice() {
     let node = &mut cluster.nodes[0];
     site.launch(node);
     let connect = format!("s_client -connect {} -CAfile ca.crt -verify_return_error", node.address());
-    eventually(LIMIT, || node.log(), || node.log().contains("serving clients"));
+    eventually(LONG_WAIT, || node.log(), || node.log().contains("serving clients"));
     let said = openssl(&connect);
     assert!(said.contains("Verification: OK") && said.contains("New, TLSv1.3"), "{said}");
     openssl(&format!("{connect} -cert tls.crt -key tls.key -tls1_2"));
     eventually(
-        LIMIT,
+        LONG_WAIT,
         || node.log(),
         || node.log().contains("refused a client: the certificate must be X.509 version 3"),
     );

@@ -5,4 +5,3 @@ mod files;
 mod peers;
 mod reload;
 mod settings;
-pub mod setup;

@@ -6,8 +6,8 @@ use kvorum::config::Config;
 use kvorum::raft::Wire;
 use kvorum::tls::Tls;
 
-use super::setup::{Authority, LIMIT, Site, large_value};
-use crate::cluster::harness::{Cluster, Connection, Node, eventually};
+use crate::harness::tls::{Authority, Site, large_value};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually};
 
 const INFO: [&str; 3] = ["CLUSTER", "KVORUM", "INFO"];
 
@@ -84,7 +84,7 @@ fn a_node_with_a_foreign_certificate_cannot_join() {
     let stranger = cluster.add(&["--join", &cluster.nodes[0].address().to_string()]);
     foreign.launch(&mut cluster.nodes[stranger]);
     let member = &cluster.nodes[0];
-    eventually(LIMIT, || member.log(), || member.log().matches("not signed by a trusted authority").count() > 1);
+    eventually(LONG_WAIT, || member.log(), || member.log().matches("not signed by a trusted authority").count() > 1);
     assert!(site.connect(member).call(&INFO).contains("cluster_known_nodes:1"));
     assert!(!cluster.nodes[stranger].directory.join("groups").exists());
 }
@@ -94,7 +94,7 @@ fn an_existing_cluster_keeps_its_data_when_tls_is_turned_on() {
     let site = Site::generate();
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no"]);
     let first = &cluster.nodes[0];
-    eventually(LIMIT, || first.log(), || first.ask(&["SET", "key", "kept"]).text() == "OK");
+    eventually(LONG_WAIT, || first.log(), || first.ask(&["SET", "key", "kept"]).text() == "OK");
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().for_each(|node| site.launch(node));
     cluster.nodes.iter().for_each(|node| site.wait_for(node, &["GET", "key"], "kept"));

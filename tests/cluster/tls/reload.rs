@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use super::setup::{Authority, Identity, LIMIT, Site};
-use crate::cluster::harness::{Node, eventually};
+use crate::harness::tls::{Authority, Identity, Site};
+use crate::harness::{LONG_WAIT, Node, eventually};
 
 fn presents(site: &Site, node: &Node, identity: &Identity) -> bool {
     let mut client = site.connect(node);
@@ -32,7 +32,7 @@ fn a_secret_that_is_swapped_as_kubernetes_does_it_is_reloaded() {
     let mut earlier = site.connect(node);
     assert!(earlier.call(&["PING"]) == "PONG" && presents(&site, node, &first));
     let second = publish("..2");
-    eventually(LIMIT, || node.log(), || presents(&site, node, &second));
+    eventually(LONG_WAIT, || node.log(), || presents(&site, node, &second));
     assert_eq!(earlier.call(&["PING"]), "PONG");
 }
 
@@ -44,7 +44,7 @@ fn a_bad_certificate_is_refused_with_the_reason_and_the_old_one_stays() {
     let cluster = site.start(1, &[]);
     let node = &cluster.nodes[0];
     let wait_for_log =
-        |text: &str| eventually(LIMIT, || format!("{text}\n{}", node.log()), || node.log().contains(text));
+        |text: &str| eventually(LONG_WAIT, || format!("{text}\n{}", node.log()), || node.log().contains(text));
     node.signal("HUP");
     wait_for_log("reloaded the TLS certificates");
     for (bad, reason) in [
@@ -73,8 +73,8 @@ fn after_the_authority_is_replaced_its_certificates_are_refused() {
     let admits_outdated = || new.open(node.port, Some(&outdated)).unwrap().try_call(&["PING"]).is_ok();
     old.trust(&[&old.authority, &new.authority]);
     old.install("tls", &renewed);
-    eventually(LIMIT, || node.log(), admits_outdated);
+    eventually(LONG_WAIT, || node.log(), admits_outdated);
     old.trust(&[&new.authority]);
-    eventually(LIMIT, || node.log(), || !admits_outdated());
+    eventually(LONG_WAIT, || node.log(), || !admits_outdated());
     assert!(presents(&new, node, &renewed));
 }

@@ -2,9 +2,9 @@
 
 use rcgen::{ExtendedKeyUsagePurpose, SanType};
 
-use super::setup::{LIMIT, Site};
-use crate::cluster::harness::{Cluster, eventually, free_ports};
-use crate::cluster::settings::{kvorum, outcome};
+use crate::harness::launch::{kvorum, outcome};
+use crate::harness::tls::Site;
+use crate::harness::{Cluster, LONG_WAIT, eventually, free_ports};
 
 /// Runs `kvorum WORDS` in the site's directory.
 fn run(site: &Site, words: &str) -> (Option<i32>, String) {
@@ -87,7 +87,7 @@ fn one_self_signed_certificate_is_enough() {
     let mut cluster = Cluster::prepare(2, &[]);
     cluster.nodes.iter_mut().for_each(|node| site.launch(node));
     let health = format!("health --node {} --cacert tls.crt", cluster.nodes[0].address());
-    eventually(LIMIT, || cluster.nodes[0].log(), || run(&site, &health).0 == Some(0));
+    eventually(LONG_WAIT, || cluster.nodes[0].log(), || run(&site, &health).0 == Some(0));
 }
 
 #[test]

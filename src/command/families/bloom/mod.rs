@@ -1,4 +1,4 @@
-//! Bloom filter commands. They use op codes 340 to 349.
+//! Bloom filter commands.
 
 mod add;
 mod chunks;

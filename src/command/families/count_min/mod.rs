@@ -1,4 +1,4 @@
-//! Count-min sketch commands. They use op codes 530 to 539.
+//! Count-min sketch commands.
 
 mod count;
 mod create;

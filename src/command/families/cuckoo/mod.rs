@@ -1,4 +1,4 @@
-//! Cuckoo filter commands. They use op codes 520 to 529.
+//! Cuckoo filter commands.
 
 mod add;
 mod chunks;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
+use crate::command::families::time_series::unlink_unreachable;
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, commands, reply_or_error};
 use crate::keyspace::types::bloom::BloomFilter;
@@ -93,8 +94,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     }
     let has_level_2_streams = db.require_level(3).is_err();
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
-    let value =
+    let mut value =
         db.compute(restore_work_bytes(payload), || open(payload, Reading { hasher, due_at, has_level_2_streams }))?;
+    unlink_unreachable(&mut value, key, db);
     if db.recreate(key, value, expiry) {
         db.notify(Event::Restore, key);
     }
@@ -110,6 +112,14 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 /// What the start of a payload takes once its strings are decompressed. Nothing is decoded or checked.
 pub fn restored_bytes_min(payload: &[u8]) -> u64 {
     rdb::expanded_bytes(&payload[..payload.len().min(MEASURED_BYTES_MAX)])
+}
+
+/// The value of a payload, unless it is a string or damaged.
+pub(crate) fn restored_collection(payload: &[u8], hasher: MemberHasher) -> Option<Collection> {
+    match open(payload, Reading { hasher, due_at: Timestamp(0), has_level_2_streams: false }).ok()? {
+        AnyValue::Collection(collection) => Some(collection),
+        AnyValue::String(_) => None,
+    }
 }
 
 /// A byte of a time series can hold four samples, each of which is coded anew. Its start shows whether it is long.

@@ -5,7 +5,7 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
-use crate::command::families::time_series::{check_followed_rename, relink_renamed, unlink};
+use crate::command::families::time_series::{relink_renamed, relink_within, unlink};
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{
     Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
@@ -212,17 +212,15 @@ impl Moved {
     }
 
     fn rename_within(mut self, source: &[u8], destination: &[u8], apply: &mut Apply<'_>) {
-        relink_renamed(&mut self.value, (source, destination), apply);
+        relink_within(&mut self.value, (source, destination), apply);
         apply.bucket.remove(source, apply.stamp);
         self.insert(destination, apply);
         apply.bucket.notify(Event::RenameFrom, source);
         apply.bucket.notify(Event::RenameTo, destination);
     }
 
-    /// The keys are in different key slots, which a compaction rule cannot span.
     fn rename(mut self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
-        check_followed_rename(source, db)?;
-        unlink(&mut self.value);
+        relink_renamed(&mut self.value, (source, destination), db)?;
         db.remove(source);
         self.store(destination, db);
         db.notify(Event::RenameFrom, source);

@@ -1,4 +1,4 @@
-//! HyperLogLog commands. They use op codes 260 to 269.
+//! HyperLogLog commands.
 //!
 //! A HyperLogLog, here called a sketch, is a string in Redis's format, so GET and SET carry it between Redis and
 //! Kvorum. Clients can also damage it, so no code here trusts its bytes.

@@ -8,6 +8,7 @@ use super::plan::{Plan, commit, parse_value, stored};
 use super::select::{Match, select};
 use super::set::{plan_new_member, store_root};
 use super::work::{Work, prepare};
+use crate::collections::CollectTree;
 use crate::command::errors::{JsonError, WireError};
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, commands};
@@ -44,7 +45,7 @@ pub fn merged(document: &Document, path: &Path, patch: &Text, work: &mut Work) -
         plan.changes.make(&mut draft);
         return Ok(is_added.then_some(draft));
     }
-    for location in found.into_iter().map(|found| found.location).collect::<BTreeSet<_>>().into_iter().rev() {
+    for location in found.into_iter().map(|found| found.location).collect_tree::<BTreeSet<_>>().into_iter().rev() {
         let node = location.iter().fold(draft.root(), |parent, index| {
             parent.children().nth(*index as usize).expect("only later and deeper values have changed").node
         });

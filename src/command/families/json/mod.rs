@@ -1,4 +1,4 @@
-//! JSON commands. They use op codes 301 to 339.
+//! JSON commands.
 //!
 //! | files | hold |
 //! |---|---|

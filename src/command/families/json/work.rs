@@ -71,6 +71,10 @@ impl Work {
         Self { listed_bytes_max: usize::try_from(bytes).unwrap_or(usize::MAX), ..Self::new(WORK_BYTES_MAX) }
     }
 
+    pub(super) fn with_bytes_max(self, bytes_max: usize) -> Self {
+        Self { bytes_max, ..self }
+    }
+
     pub(super) fn listed_bytes(&self) -> usize {
         self.listed_bytes
     }
@@ -90,16 +94,16 @@ impl Work {
     /// Before a long read builds a text: counts it under `maxmemory-clients`, and returns its length. `measure` gets
     /// the work that is left, and returns `None` if the text is longer. A short read builds without measuring.
     ///
-    /// § A reply of any size gets through, unless it is above the limit only because it repeats or pads its source.
+    /// § A reply that the node has memory for gets through, unless it is above the clients' limit only because it
+    /// repeats or pads its source.
     pub(super) fn make_room(&mut self, measure: impl FnOnce(usize) -> Option<usize>) -> Result<usize, JsonError> {
         let Some(ReplyRoom { meter, built_bytes, source_bytes }) = &mut self.reply_room else { return Ok(0) };
         let bytes = measure(self.bytes_max.saturating_sub(self.spent_bytes)).ok_or(JsonError::TooMuchWork)?;
         *built_bytes += bytes;
-        if let Some(meter) = meter {
-            if *built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) {
-                return Err(JsonError::ReplyTooLarge);
-            }
-            meter.add(bytes);
+        if let Some(meter) = meter
+            && (*built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) || !meter.add(bytes))
+        {
+            return Err(JsonError::ReplyTooLarge);
         }
         Ok(bytes)
     }

@@ -1,4 +1,4 @@
-//! List commands. They use op codes 140 to 169.
+//! List commands.
 
 mod edit;
 mod ends;

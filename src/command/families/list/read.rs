@@ -66,26 +66,34 @@ fn reply_element(element: &[u8], db: &mut Db<'_>, reply: &mut Reply) -> Result<(
 
 fn lpos(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, element, search) = (args.word()?, args.word()?, Search::parse(args)?);
-    let mut found = Vec::new();
-    if let Some(list) = db.get::<List>(key)? {
-        let ranks = list.ranks_at(search.from, search.compared_max);
-        db.work(list.work_bytes(ranks.len()).saturating_add(element.len()))?;
-        let (matches, count) = (list.find(element, ranks), search.count.unwrap_or(1));
-        match search.from {
-            End::Left => found.extend(matches.skip(search.skipped_matches).take(count)),
-            End::Right => found.extend(matches.rev().skip(search.skipped_matches).take(count)),
-        }
+    let Some(list) = db.get::<List>(key)? else {
+        search.answer(std::iter::empty, reply);
+        return Ok(());
+    };
+    let ranks = list.ranks_at(search.from, search.compared_max);
+    db.work(list.work_bytes(ranks.len()).saturating_add(element.len()))?;
+    match search.from {
+        End::Left => search.answer(|| list.find(element, ranks.clone()), reply),
+        End::Right => search.answer(|| list.find(element, ranks.clone()).rev(), reply),
     }
-    match search.count {
-        Some(_) => reply.array(found.len()),
-        None if found.is_empty() => reply.null(),
-        None => (),
-    }
-    found.into_iter().for_each(|rank| reply.integer(rank as i64));
     Ok(())
 }
 
 impl Search {
+    /// With COUNT the list is searched twice, because the ranks could take more memory than the list.
+    fn answer<I: Iterator<Item = usize>>(&self, matches: impl Fn() -> I, reply: &mut Reply) {
+        let matches = || matches().skip(self.skipped_matches);
+        if let Some(count_max) = self.count {
+            let count = matches().take(count_max).count();
+            reply.array(count);
+            matches().take(count).for_each(|rank| reply.integer(rank as i64));
+        } else if let Some(rank) = matches().next() {
+            reply.integer(rank as i64);
+        } else {
+            reply.null();
+        }
+    }
+
     fn parse(mut args: Argv<'_>) -> Result<Self, WireError> {
         let mut search = Self { from: End::Left, skipped_matches: 0, count: None, compared_max: usize::MAX };
         // 0 stands for no limit.

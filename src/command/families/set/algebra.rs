@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::collections::CollectTree;
 use crate::command::errors::WireError;
 use crate::command::families::set::read::reply_members;
 use crate::command::families::zset::{SetOperation, measure_operation};
@@ -212,7 +213,7 @@ fn store_peak(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>)
         Operation::Union => measure_operation(SetOperation::Union, args.clone(), sizing),
         Operation::Difference => None,
     };
-    let keys: BTreeSet<_> = args.collect();
+    let keys: BTreeSet<_> = args.collect_tree();
     let members = match operation {
         Operation::Intersection => keys.iter().map(|key| sizing.size(key)).reduce(Size::least)?,
         Operation::Union => keys.iter().map(|key| sizing.size(key)).reduce(Size::plus)?,

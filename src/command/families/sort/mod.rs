@@ -1,4 +1,4 @@
-//! SORT and SORT_RO. They use op codes 280 to 284.
+//! SORT and SORT_RO.
 //!
 //! Both take the same steps: copy the elements, look up their weights, sort, and look up what GET asks for.
 

@@ -1,4 +1,4 @@
-//! T-digest commands. They use op codes 550 to 559.
+//! T-digest commands.
 
 mod read;
 mod write;

@@ -10,8 +10,9 @@ use crate::keyspace::types::time_series::{RULE_COUNT_MAX, SAMPLE_BYTES_MAX, Time
 
 /// A sample with its share of a run's head, in a leaf that may be half empty.
 const STORED_SAMPLE_BYTES: u64 = 2 * (SAMPLE_BYTES_MAX as u64 + 4);
-/// One sample can split a full leaf, or make the first one.
-const SPLIT_BYTES: u64 = 4096;
+/// One sample can make a first leaf, take a leaf to a size class that is a quarter larger, or split a full one.
+const STEP_BYTES_MIN: u64 = 128;
+const STEP_BYTES_MAX: u64 = 1536;
 /// Changing a sample decodes and encodes its run, which takes about as long as copying this many bytes.
 const REWRITE_BYTES: usize = 32 << 10;
 
@@ -57,8 +58,19 @@ pub(super) fn madd_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak>
         let (added, series_count) = (Size { bytes: count * STORED_SAMPLE_BYTES, len: 0 }, 1 + rule_count as u64);
         sizing.grow(key, added);
         series.iter().flat_map(TimeSeries::rules).for_each(|(destination, _)| sizing.grow(destination, added));
-        // A split that happens is paid for by the samples before it, so it does not count as growth.
-        let kept_bytes = series_count * (added.bytes + SPLIT_BYTES);
+        // A step that happens is paid for by the samples around it, so it does not count as growth.
+        let step_of = |key: &[u8]| match sizing.collection::<TimeSeries>(key) {
+            _ if sizing.noted(key).is_replaced => STEP_BYTES_MAX,
+            Some(series) => (STEP_BYTES_MIN + series.memory_bytes() as u64 / 3).min(STEP_BYTES_MAX),
+            None => STEP_BYTES_MIN,
+        };
+        let step_bytes = if sizing.is_exact() && !sizing.noted(key).is_replaced {
+            let destinations = series.iter().flat_map(TimeSeries::rules).map(|(destination, _)| destination);
+            destinations.map(step_of).sum::<u64>() + step_of(key)
+        } else {
+            series_count * STEP_BYTES_MAX
+        };
+        let kept_bytes = series_count * added.bytes + step_bytes;
         peak = peak.then(Peak { kept_bytes, ..Peak::keeping(series_count * added.bytes) });
     }
     Some(peak)

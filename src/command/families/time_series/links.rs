@@ -2,10 +2,11 @@
 //! COPY do to them.
 //!
 //! § Either half of a link can be stale, because deleting a key leaves the other key alone. A half counts only if
-//! [`TimeSeries::can_link`] holds and the other key names this one back. Writes drop the stale halves that they meet.
+//! [`can_link`] holds and the other key names this one back. Writes drop the stale halves that they meet.
 
 use super::options::{as_module_error, parse_time};
 use super::query::parse_aggregation;
+use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
 use crate::command::errors::{TimeSeriesError, WireError};
 use crate::command::parse::Argv;
 use crate::command::spec::{Apply, DbMut, Peak, Size, Sizing, commands};
@@ -14,6 +15,7 @@ use crate::keyspace::types::time_series::{
 };
 use crate::keyspace::{AnyValue, Event, ValueType};
 use crate::protocol::Reply;
+use crate::slot::KeySlot;
 
 commands! { [TimeSeries]
     "ts.createrule" -6 [Write Fast] keys(1, 2, 1, Edit) long_write(567, ts_createrule) by_keys(createrule_peak);
@@ -31,7 +33,7 @@ pub(super) fn deliver(key: &[u8], compactions: Vec<(Box<[u8]>, Compaction)>, db:
         let receive = |series: &mut TimeSeries| {
             Ok((series.exists() && series.source() == Some(key)).then(|| series.receive(compaction)))
         };
-        if TimeSeries::can_link(key, &destination) && db.update(&destination, receive) == Ok(Some(())) {
+        if can_link(key, &destination, db) && db.update(&destination, receive) == Ok(Some(())) {
             db.notify(event, &destination);
         } else {
             edit(key, db, |series| series.remove_rule(&destination));
@@ -39,7 +41,7 @@ pub(super) fn deliver(key: &[u8], compactions: Vec<(Box<[u8]>, Compaction)>, db:
     }
 }
 
-/// The series under `key` without its stale links. `stored` looks up another key of the same key slot.
+/// The series under `key` without its stale links. `stored` looks up another key, if that is within reach.
 pub(super) fn without_stale_links(
     key: &[u8],
     series: &TimeSeries,
@@ -61,50 +63,70 @@ pub(super) fn without_stale_links(
 /// Drops the stale links of a series that must exist.
 pub(super) fn prune(key: &[u8], db: &mut DbMut<'_, '_>) -> Result<TimeSeries, WireError> {
     let series = db.get::<TimeSeries>(key).map_err(as_module_error)?.ok_or(TimeSeriesError::NotFound)?;
-    let pruned = without_stale_links(key, &series, |other| db.get(other).ok().flatten());
+    let pruned = without_stale_links(key, &series, |other| linked(key, other, db));
     if pruned.linked_keys().count() < series.linked_keys().count() {
         edit(key, db, |series| *series = pruned.clone());
     }
     Ok(pruned)
 }
 
-/// Drops the links of a series that is copied, or renamed into another key slot. Other values stay as they are.
+/// Drops the links of a series that is copied. Other values stay as they are.
 pub(in crate::command::families) fn unlink(value: &mut AnyValue) {
-    if let AnyValue::Collection(collection) = value
-        && collection.value_type() == ValueType::TimeSeries
-    {
-        let mut series = TimeSeries::from(collection.clone());
+    if let Some(mut series) = series_in(value) {
         series.unlink();
-        *collection = series.into();
+        *value = AnyValue::Collection(series.into());
     }
 }
 
-/// § Redis keeps the rules of a series that is renamed into another key slot. Dropping them would leave a followed copy
-/// silently incomplete, so this error stops the link.
-pub(in crate::command::families) fn check_followed_rename(key: &[u8], db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
-    if db.is_from_redis()
-        && let Ok(Some(series)) = db.get::<TimeSeries>(key)
-    {
-        let pruned = without_stale_links(key, &series, |other| db.get(other).ok().flatten());
-        if pruned.linked_keys().next().is_some() {
-            return Err(TimeSeriesError::RuleAcrossSlots.into());
+/// Drops the links that a restored series cannot have here, so that no backup carries them.
+pub(in crate::command::families) fn unlink_unreachable(value: &mut AnyValue, key: &[u8], db: &DbMut<'_, '_>) {
+    let Some(series) = series_in(value).filter(|_| db.level() >= RULES_ACROSS_SLOTS_LEVEL) else { return };
+    let mut kept = series.clone();
+    for other in series.linked_keys().filter(|other| !can_link(key, other, db)) {
+        kept.remove_rule(other);
+        if series.source() == Some(other) {
+            kept.set_source(None);
         }
     }
+    *value = AnyValue::Collection(kept.into());
+}
+
+/// Moves the links of a series that a joint op is about to rename. A link to the key that it replaces is dropped. Other
+/// values stay as they are.
+pub(in crate::command::families) fn relink_renamed(
+    value: &mut AnyValue,
+    (old_key, new_key): (&[u8], &[u8]),
+    db: &mut DbMut<'_, '_>,
+) -> Result<(), WireError> {
+    let Some(series) = series_in(value) else { return Ok(()) };
+    if !db.links_across_slots() {
+        // § Redis keeps the rules. Dropping them would leave a followed copy silently incomplete, so this error stops
+        // the link.
+        if db.is_from_redis()
+            && without_stale_links(old_key, &series, |other| linked(old_key, other, db)).linked_keys().next().is_some()
+        {
+            return Err(TimeSeriesError::RuleAcrossSlots.into());
+        }
+        unlink(value);
+        return Ok(());
+    }
+    let stored = |other: &[u8]| linked(old_key, other, db).filter(|_| TimeSeries::can_link(new_key, other));
+    let series = without_stale_links(old_key, &series, stored);
+    for other in series.linked_keys() {
+        edit(other, db, |linked| follow_rename(linked, other, &series, (old_key, new_key)));
+    }
+    *value = AnyValue::Collection(series.into());
     Ok(())
 }
 
-/// Moves the links of a series that is about to be renamed within its key slot. A link to the key that it replaces is
-/// dropped. Other values stay as they are.
-pub(in crate::command::families) fn relink_renamed(
+/// Like [`relink_renamed`], for an op that has only one bucket.
+pub(in crate::command::families) fn relink_within(
     value: &mut AnyValue,
     (old_key, new_key): (&[u8], &[u8]),
     apply: &mut Apply<'_>,
 ) {
-    let AnyValue::Collection(collection) = value else { return };
-    if collection.value_type() != ValueType::TimeSeries {
-        return;
-    }
-    let series = without_stale_links(old_key, &collection.clone().into(), |other| {
+    let Some(series) = series_in(value) else { return };
+    let series = without_stale_links(old_key, &series, |other| {
         apply
             .bucket
             .live(other, apply.stamp)
@@ -114,17 +136,35 @@ pub(in crate::command::families) fn relink_renamed(
     for other in series.linked_keys() {
         let updated = apply.bucket.update_collection(other, apply.stamp, ValueType::TimeSeries, &mut |collection| {
             let mut linked = TimeSeries::from(collection);
-            if series.source() == Some(other) {
-                linked.redirect_rule(old_key, new_key);
-            } else {
-                linked.set_source(Some(new_key));
-            }
+            follow_rename(&mut linked, other, &series, (old_key, new_key));
             linked.into()
         });
         assert!(updated.is_ok(), "a link that is not stale leads to a series");
         apply.bucket.notify(Event::Silent, other);
     }
-    *collection = series.into();
+    *value = AnyValue::Collection(series.into());
+}
+
+/// Tells `linked`, the series under `key`, the new key of `renamed`.
+fn follow_rename(linked: &mut TimeSeries, key: &[u8], renamed: &TimeSeries, (old_key, new_key): (&[u8], &[u8])) {
+    if renamed.source() == Some(key) {
+        linked.redirect_rule(old_key, new_key);
+    } else {
+        linked.set_source(Some(new_key));
+    }
+}
+
+fn can_link(key: &[u8], other: &[u8], db: &DbMut<'_, '_>) -> bool {
+    TimeSeries::can_link(key, other) && (db.links_across_slots() || KeySlot::of_key(key) == KeySlot::of_key(other))
+}
+
+fn linked(key: &[u8], other: &[u8], db: &mut DbMut<'_, '_>) -> Option<TimeSeries> {
+    can_link(key, other, db).then(|| db.get(other).ok().flatten()).flatten()
+}
+
+fn series_in(value: &AnyValue) -> Option<TimeSeries> {
+    let AnyValue::Collection(collection) = value else { return None };
+    (collection.value_type() == ValueType::TimeSeries).then(|| collection.clone().into())
 }
 
 fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -146,7 +186,8 @@ fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) 
         TimeSeriesError::Limit { what: "rules for one source", max: RULE_COUNT_MAX }
     } else if source_key.len().max(destination_key.len()) > LINKED_KEY_BYTES_MAX {
         TimeSeriesError::Limit { what: "bytes in the key of a rule", max: LINKED_KEY_BYTES_MAX }
-    } else if !TimeSeries::can_link(source_key, destination_key) {
+    } else if !can_link(source_key, destination_key, db) {
+        db.require_level(RULES_ACROSS_SLOTS_LEVEL)?;
         TimeSeriesError::RuleAcrossSlots
     } else {
         drop((source, destination));

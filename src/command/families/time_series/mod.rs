@@ -1,4 +1,4 @@
-//! Time series commands. They use op codes 560 to 579.
+//! Time series commands.
 
 mod add;
 mod aggregation;
@@ -17,7 +17,7 @@ use crate::command::spec::Family;
 pub(crate) use by_label::check_label_filter;
 pub(crate) use by_label::{FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
-pub(super) use links::{check_followed_rename, relink_renamed, unlink};
+pub(super) use links::{relink_renamed, relink_within, unlink, unlink_unreachable};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

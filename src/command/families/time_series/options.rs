@@ -22,8 +22,8 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Refuses unknown words ahead of the labels. Redis skips them, so its own writes may have some. An empty
-    /// word is how some callers leave an option out.
+    /// As in Redis, unknown words are skipped. § Up to feature level 4, a client's write is refused if it has one ahead
+    /// of the labels, unless that word is empty.
     #[inline]
     pub fn new(words: Argv<'a>, command: &'static str, db: &DbMut<'_, '_>) -> Result<Self, WireError> {
         let mut rest = words.clone();
@@ -34,7 +34,7 @@ impl<'a> Options<'a> {
                 b"retention" | b"encoding" | b"chunk_size" | b"duplicate_policy" | b"on_duplicate" => _ = rest.next(),
                 b"timestamp" if matches!(command, "ts.incrby" | "ts.decrby") => _ = rest.next(),
                 b"ignore" => _ = rest.nth(1),
-                _ if db.is_from_redis() => break,
+                _ if db.level() > 4 || db.is_from_redis() => break,
                 _ => return Err(WireError::Syntax),
             }
         }

@@ -82,8 +82,9 @@ impl RangeQuery {
         })
     }
 
-    /// Takes the arguments of the option `keyword`, which is in lower case. False if it is no option of a range.
-    pub(crate) fn parse_option(&mut self, keyword: &[u8], args: &mut Argv<'_>) -> Result<bool, WireError> {
+    /// Takes the arguments of the option `keyword`, which is in lower case. As in Redis, an unknown word is skipped.
+    /// Grafana's data source relies on that.
+    pub(crate) fn parse_option(&mut self, keyword: &[u8], args: &mut Argv<'_>) -> Result<(), WireError> {
         match keyword {
             b"latest" => self.is_latest = true,
             b"count" if Argv::is_empty(args) => return Err(TimeSeriesError::NoCount.into()),
@@ -103,9 +104,11 @@ impl RangeQuery {
                 args.next();
                 self.misplaced = Some(TimeSeriesError::Misplaced { flag: "BUCKETTIMESTAMP", places: "3rd or 4th" });
             }
-            _ => return Ok(false),
+            // The newest Redis knows this option, so skipping it would give another result.
+            b"excludeempty" => return Err(WireError::Syntax),
+            _ => (),
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Checks that the options fit together.
@@ -230,8 +233,8 @@ impl Rows {
 
     pub(crate) fn reply(&self, reply: &mut Reply) {
         // A reply counts its own growth only for bulk strings, and these rows have none.
-        if let Some(meter) = reply.meter() {
-            meter.add(self.values.len() * VALUE_REPLY_BYTES);
+        if reply.meter().is_some() && !reply.make_room(self.values.len() * VALUE_REPLY_BYTES) {
+            return;
         }
         reply.array(self.times_ms.len());
         for (time_ms, values) in self.times_ms.iter().zip(self.values.chunks(self.width.max(1))) {

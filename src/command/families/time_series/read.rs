@@ -20,7 +20,7 @@ commands! { [TimeSeries]
 /// The open bucket of the rule that feeds this series, if that is later than the series's last sample.
 pub(crate) fn latest(db: &mut Db<'_>, key: &[u8], series: &TimeSeries) -> Option<Sample> {
     let source = series.source().filter(|source| TimeSeries::can_link(key, source))?;
-    let latest = db.peek(source).and_then(TimeSeries::of_entry)?.latest_for(key)?;
+    let latest = db.peek_linked(source).and_then(TimeSeries::of_entry)?.latest_for(key)?;
     series.last().is_none_or(|last| last.time_ms < latest.time_ms).then_some(latest)
 }
 
@@ -51,9 +51,7 @@ fn range(mut args: Argv<'_>, direction: Direction, db: &mut Db<'_>, reply: &mut 
     let key = args.word()?;
     let (series, mut query) = (existing(key, db)?, RangeQuery::parse_bounds(&mut args, direction)?);
     while let Some(keyword) = args.keyword() {
-        if !query.parse_option(keyword.as_bytes(), &mut args)? {
-            return Err(WireError::Syntax);
-        }
+        query.parse_option(keyword.as_bytes(), &mut args)?;
     }
     query.check()?;
     let latest = if query.is_latest { latest(db, key, &series) } else { None };
@@ -69,11 +67,9 @@ fn ts_info(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(),
         return Err(WireError::WrongArity("ts.info"));
     }
     let key = args.word()?;
-    let series = without_stale_links(key, &existing(key, db)?, |other| db.peek(other).and_then(TimeSeries::of_entry));
-    let debugged_key = match args.next() {
-        Some(word) if !word.eq_ignore_ascii_case(b"debug") => return Err(WireError::Syntax),
-        word => word.map(|_| key.to_vec()),
-    };
+    let series =
+        without_stale_links(key, &existing(key, db)?, |other| db.peek_linked(other).and_then(TimeSeries::of_entry));
+    let debugged_key = args.any(|word| word.eq_ignore_ascii_case(b"debug")).then(|| key.to_vec());
     db.compute(series.memory_bytes(), reply, move |reply| {
         reply.map(if debugged_key.is_some() { 16 } else { 14 });
         reply_figures(&series, reply);

@@ -1,4 +1,4 @@
-//! Top-k commands. They use op codes 540 to 549.
+//! Top-k commands.
 
 mod add;
 mod read;

@@ -96,6 +96,13 @@ impl SetGraph {
         (removed.len() + put.len() <= changes_max).then_some(Update { vectors, removed, put, is_idle })
     }
 
+    /// What [`Self::apply`] allocates.
+    pub fn growth_bytes(&self, update: &Update) -> usize {
+        let (count, id_bound) = (update.put.len(), update.vectors.len());
+        let numbers_bytes = if id_bound > self.numbers.capacity() { 2 * id_bound * size_of::<u64>() } else { 0 };
+        self.index.growth_bytes(count, id_bound) + count * ID_ENTRY_BYTES + numbers_bytes
+    }
+
     /// Applies the last plan. Afterwards `update` holds the old clone, to be freed without a lock.
     pub fn apply(&mut self, update: &mut Update) {
         std::mem::swap(&mut self.indexed, &mut update.vectors);

@@ -9,6 +9,7 @@ use super::nearest::{Hit, Query};
 use super::tests::{QUANTIZATIONS, draw_values, new_set};
 use crate::keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet};
 use crate::keyspace::{AnyValue, Dice, HashSecret, Keyspace, Position, SlotState};
+use crate::search::Unlimited;
 use crate::slot::KeySlot;
 
 const KEY: &[u8] = b"k";
@@ -58,7 +59,8 @@ impl Replica {
 
     /// Returns the memory of the graph.
     fn catch_up(&self, room_bytes: u64) -> u64 {
-        let mut steps = std::iter::repeat_with(|| self.graphs.keep_up(&self.keyspace, room_bytes)).take(1000);
+        let mut steps =
+            std::iter::repeat_with(|| self.graphs.keep_up(&self.keyspace, room_bytes, &Unlimited)).take(1000);
         steps.find(|progress| !progress.has_worked).expect("upkeep comes to an end").bytes
     }
 
@@ -107,7 +109,7 @@ fn a_search_sees_every_write_however_far_the_graph_lags() {
         }
         if round % 2 == 0 {
             replica.store();
-            replica.graphs.keep_up(&replica.keyspace, u64::MAX);
+            replica.graphs.keep_up(&replica.keyspace, u64::MAX, &Unlimited);
             // A search may also hold an older clone than the graph.
             let hits = replica.graphs.search((0, KEY), &older, query(&added), 12).unwrap_or_default();
             let exact = Query { count: usize::MAX, ..query(&added) }.scan(&older);

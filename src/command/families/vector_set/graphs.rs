@@ -1,6 +1,6 @@
 //! The graphs of one replica's large vector sets. They are local, and apply neither reads nor changes them.
 //!
-//! The first search of a large set asks for a graph. A task of the replica (`raft/group/graph_keeper.rs`) then calls
+//! The first search of a large set asks for a graph. A task of the replica (`group/replica/graph_keeper.rs`) then calls
 //! [`VectorGraphs::keep_up`], which builds the graph in short steps, follows the set's changes, and drops the graph
 //! when the key is gone. Searches do not wait for it to catch up (`graph.rs`). A keyspace without that task, such as
 //! the copy on which a transaction runs, has no graphs.
@@ -15,6 +15,7 @@ use super::nearest::{Hit, Query};
 use crate::clock::Timestamp;
 use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{Keyspace, Lookup, Time, ValueType};
+use crate::search::Allowance;
 use crate::slot::KeySlot;
 
 /// A smaller set is scanned about as fast as a graph is walked. A set keeps its graph down to half of this.
@@ -54,7 +55,7 @@ impl VectorGraphs {
     ///
     /// § A graph is optional, so it must not take the last memory. It grows only while all that it still lacks would
     /// fit into half of `room_bytes`.
-    pub fn keep_up(&self, keyspace: &Keyspace, mut room_bytes: u64) -> GraphProgress {
+    pub fn keep_up(&self, keyspace: &Keyspace, mut room_bytes: u64, memory: &dyn Allowance) -> GraphProgress {
         let (graphs, mut progress) = (self.graphs.lock().clone(), GraphProgress::default());
         for (address, graph) in graphs {
             let Some(set) = stored_set(keyspace, &address).filter(|set| set.len() >= self.len_min / 2) else {
@@ -65,15 +66,25 @@ impl VectorGraphs {
             let fits = lacking_bytes <= room_bytes / 2;
             room_bytes -= if fits { lacking_bytes } else { 0 };
             let is_ready = graph.read().index.unlinked_count() < STEP_VECTORS;
-            progress.has_worked |= follow(&graph, set, if fits && is_ready { STEP_VECTORS } else { 0 });
+            progress.has_worked |= follow(&graph, set, if fits && is_ready { STEP_VECTORS } else { 0 }, memory);
             for _ in 0..STEP_VECTORS {
-                let Some(upkeep) = graph.read().index.plan_upkeep() else { break };
+                let Some(mut upkeep) = graph.read().index.plan_upkeep() else { break };
+                let is_paid = upkeep.pay(memory);
                 graph.write().index.apply_upkeep(upkeep);
+                if !is_paid {
+                    break;
+                }
                 progress.has_worked = true;
             }
             progress.bytes += graph.read().bytes();
         }
         progress
+    }
+
+    /// Blocks. Frees all graphs. Searches scan their sets, and ask for graphs again.
+    pub fn clear(&self) {
+        let graphs = std::mem::take(&mut *self.graphs.lock());
+        drop(graphs);
     }
 
     /// Searches `set`, which is a clone of this key's value. `None` if the set has to be scanned.
@@ -96,8 +107,14 @@ impl VectorGraphs {
 }
 
 /// Brings the graph up to date with the set, and says whether that has changed it.
-fn follow(graph: &RwLock<SetGraph>, set: VectorSet, added_max: usize) -> bool {
-    let Some(mut update) = graph.read().plan(&set, added_max) else {
+///
+/// § A graph that has no memory to follow its set is dropped, because it keeps the replaced vectors alive.
+fn follow(graph: &RwLock<SetGraph>, set: VectorSet, added_max: usize, memory: &dyn Allowance) -> bool {
+    let plan = |added_max| {
+        let graph = graph.read();
+        graph.plan(&set, added_max).filter(|update| memory.spend(graph.growth_bytes(update)).is_ok())
+    };
+    let Some(mut update) = plan(added_max).or_else(|| plan(0)) else {
         let old = std::mem::replace(&mut *graph.write(), SetGraph::new(set.settings()));
         drop(old);
         return true;

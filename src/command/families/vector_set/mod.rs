@@ -1,4 +1,4 @@
-//! Vector set commands. They use op codes 580 to 589.
+//! Vector set commands.
 
 mod filter;
 mod graph;

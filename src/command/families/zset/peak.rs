@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::iter::Take;
 use std::ops::Range;
 
+use crate::collections::CollectTree;
 use crate::command::families::zset::inputs::{Inputs, Operation, Sources};
 use crate::command::parse::Argv;
 use crate::command::spec::{Peak, Size, Sizing};
@@ -21,7 +22,7 @@ pub(super) fn of_operation(
     sizing: &mut Sizing<'_>,
 ) -> Option<Peak> {
     let measured = measure(operation, keys.clone(), sizing);
-    let (first, keys) = (keys.clone().next()?, keys.collect::<BTreeSet<_>>());
+    let (first, keys) = (keys.clone().next()?, keys.collect_tree::<BTreeSet<_>>());
     let size = match operation {
         Operation::Union => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::plus)?,
         Operation::Intersection => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::least)?,

@@ -7,8 +7,8 @@
 //! 3 ...   a rule (`rules.rs`) | its destination's key
 //! ```
 //! A *link* is a rule in the source together with the source's key in the destination. § A link counts only while both
-//! halves exist and lie in one key slot, which its users check. So deletion, expiry and eviction leave the other key
-//! alone, and a write never reaches beyond its own bucket.
+//! halves exist, which its users check. So deletion, expiry and eviction leave the other key alone. For links between
+//! key slots, see `keyspace/links.rs`.
 
 use bytes::{Buf, BufMut};
 
@@ -18,7 +18,6 @@ use crate::keyspace::shape::ValueType;
 use crate::keyspace::tree::Tree;
 use crate::keyspace::types::time_series::rules::{RULE_BYTES, Rule};
 use crate::keyspace::types::time_series::run::stored_bits;
-use crate::slot::KeySlot;
 
 pub(crate) const RULE_COUNT_MAX: usize = 64;
 pub(crate) const LABEL_COUNT_MAX: usize = 1024;
@@ -108,11 +107,9 @@ impl DuplicatePolicy {
 }
 
 impl TimeSeries {
-    /// Whether series under these two keys can be linked.
+    /// Whether series under these two keys can be linked, wherever they lie.
     pub(crate) fn can_link(key: &[u8], other: &[u8]) -> bool {
-        key != other
-            && key.len().max(other.len()) <= LINKED_KEY_BYTES_MAX
-            && KeySlot::of_key(key) == KeySlot::of_key(other)
+        key != other && key.len().max(other.len()) <= LINKED_KEY_BYTES_MAX
     }
 
     /// A clone of the entry's value, if that is a series.

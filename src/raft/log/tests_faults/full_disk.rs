@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::raft::log::segments::{RESERVE_BYTES, ROOM_INTERVAL};
+use crate::task;
 
 /// Appends small entries until the log cannot reserve more space. Returns the next index.
 async fn fill(node_log: &NodeLog, replica: &mut Replica) -> u64 {
@@ -65,7 +66,7 @@ async fn a_log_that_waits_for_space_can_be_closed() {
     let (callback, told) = TypeConfig::oneshot();
     let huge = entry(log_id(1, next), vec![7; 2 * RESERVE_BYTES as usize]);
     replica.log.append(vec![huge], IOFlushed::signal(callback)).await.expect("queued");
-    tokio::task::spawn_blocking(move || node_log.close()).await.expect("closes");
+    task::spawn_blocking(move || node_log.close()).await.expect("closes");
     told.await.expect("called").expect_err("not written");
 }
 

@@ -14,9 +14,11 @@ use super::nodes::*;
 use super::store::{MemoryLog, MemoryMachine};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::group::{RoleChanges, membership};
+use crate::raft::election::RoleChanges;
 use crate::raft::lease::Acks;
+use crate::raft::membership;
 use crate::raft::types::{Batch, Member, TypeConfig, Vote};
+use crate::task;
 
 const GROUP: GroupId = GroupId(3);
 
@@ -104,7 +106,7 @@ async fn three_replicas_elect_replicate_and_transfer_leadership() {
     let sizes = [1, 100, 5_000, 20_000, 300_000, 3_000_000];
     let writes = (0..300).map(|number| {
         let (raft, size) = (first.raft.clone(), if number < 12 { sizes[number % 6] } else { 64 });
-        tokio::spawn(async move { raft.client_write(Batch(vec![number as u8; size].into())).await.unwrap() })
+        task::spawn(async move { raft.client_write(Batch(vec![number as u8; size].into())).await.unwrap() })
     });
     for write in writes.collect::<Vec<_>>() {
         write.await.unwrap();

@@ -10,7 +10,7 @@ pub(super) use parking_lot::Mutex;
 use crate::cluster::FIRST_LEVEL;
 pub(super) use crate::cluster::{ClusterId, NodeId};
 use crate::config::{Config, ConfigTable};
-use crate::keyspace::HashSecret;
+use crate::hash_secret::HashSecret;
 use crate::raft::log::{RealDisk, Space};
 use crate::raft::transport::ReplicaPlace;
 pub(super) use crate::raft::transport::{AskReply, Receiver, Transport, TransportConfig};
@@ -81,7 +81,16 @@ pub(super) fn place(directory: &Path) -> ReplicaPlace {
     let set_aside = directory.join("set-aside");
     let failed = tokio::sync::mpsc::channel(1).0;
     let (disk, directory, heard_commit) = (Arc::new(RealDisk), directory.to_owned(), Arc::default());
-    ReplicaPlace { storage: crate::config::Storage::Disk, disk, directory, space, set_aside, heard_commit, failed }
+    ReplicaPlace {
+        storage: crate::config::Storage::Disk,
+        live: None,
+        disk,
+        directory,
+        space,
+        set_aside,
+        heard_commit,
+        failed,
+    }
 }
 
 pub(super) fn start_with(config: TransportConfig, seen: Seen) -> Node {

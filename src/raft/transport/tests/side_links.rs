@@ -20,7 +20,7 @@ async fn on_worker<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(No
     introduce(&origin, &peer);
     introduce(&peer, &origin);
     until("they are linked", || origin.transport.is_connected(peer.id) && peer.transport.is_connected(origin.id)).await;
-    workers[0].handles()[3].spawn(test(origin, peer)).await.expect("the test passes");
+    crate::task::spawn_on(&workers[0].handles()[3], test(origin, peer)).await.expect("the test passes");
     workers.into_iter().for_each(Workers::stop);
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn encode(mut value: Value<'_>, settings: Settings, meter: &mut Meter
     let mut open = SmallVec::<[OpenTable<'_>; 8]>::new();
     loop {
         encoder.meter.count_value()?;
+        encoder.meter.check_output(&encoder.output)?;
         match value {
             Value::Table(_) if open.len() == depth_max => {
                 return Err(LibraryError::JsonEncodeDepth { depth: depth_max + 1 });

@@ -14,6 +14,7 @@ impl Packer<'_, '_> {
     /// Packs a value that lies inside `depth` tables. A value that MessagePack has no type for becomes nil.
     pub(crate) fn value(&mut self, value: &Value<'_>, depth: usize) -> Result<(), LibraryError> {
         self.meter.count_value()?;
+        self.meter.check_output(&self.output)?;
         match value {
             Value::Boolean(boolean) => self.output.push(&[0xc2 + u8::from(*boolean)]),
             Value::Number(number) => self.number(*number),

@@ -12,6 +12,7 @@ use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_level
 use crate::cluster::{
     CONFIG_LEVEL, FileRecord, REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL, StoredUsers, UserEdits, UserRules,
 };
+use crate::collections::CollectTree;
 use crate::command::{AclCommand, AclError, WireError};
 use crate::config::Secret;
 use crate::files::{acl_hash, replace_contents};
@@ -152,7 +153,7 @@ async fn delete_users(args: &Args<'_>, shared: &Shared) -> Result<usize, Failure
         return Err(AclError::DefaultUser.into());
     }
     let deletions = |stored: &StoredUsers| -> UserEdits {
-        args.iter().skip(2).filter(|name| stored.get(name).is_some()).map(|name| (name.to_vec(), None)).collect()
+        args.iter().skip(2).filter(|name| stored.get(name).is_some()).map(|name| (name.to_vec(), None)).collect_tree()
     };
     let before = change(shared, None, |stored| Ok(deletions(stored))).await?;
     Ok(deletions(&before).len())

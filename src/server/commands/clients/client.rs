@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::collections::CollectTree;
 use crate::command::{ClientCommand, WireError, parse_integer};
 use crate::protocol::{Args, Protocol};
 use crate::server::client::{Flow, ReplyMode};
@@ -152,7 +153,7 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
         selection.check_users(context.shared)?;
         if selection.needs_lines() {
             let lines = client_search::list(&selection, context.shared).await;
-            selection.filter.ids = Some(lines.into_iter().map(|(id, _)| id).collect());
+            selection.filter.ids = Some(lines.into_iter().map(|(id, _)| id).collect_tree());
         }
         selection.filter
     };

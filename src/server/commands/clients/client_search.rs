@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::NodeId;
+use crate::collections::CollectTree;
 use crate::server::commands::clients::selection::Selection;
 use crate::server::commands::peer_questions::{self, PIECE_BYTES_MAX, Question, ask};
 use crate::server::state::{Client, ClientFilter, Shared, Signal, Unblocked};
@@ -40,7 +41,7 @@ pub async fn kill(mut filter: ClientFilter, shared: &Shared) -> usize {
     let Some(ids) = filter.ids.take() else { return kill_in_one_round(filter, shared).await };
     let mut count = 0;
     for ids in Vec::from_iter(ids).chunks(IDS_SENT_MAX) {
-        let ids = Some(ids.iter().copied().collect());
+        let ids = Some(ids.iter().copied().collect_tree());
         count += kill_in_one_round(ClientFilter { ids, ..filter.clone() }, shared).await;
     }
     count
@@ -107,7 +108,7 @@ async fn list_at(node: NodeId, filter: &ClientFilter, shared: &Shared) -> Vec<(u
 fn peers_for(filter: &ClientFilter, shared: &Shared) -> Vec<NodeId> {
     let mut peers = peer_questions::peers(shared);
     if let Some(ids) = &filter.ids {
-        let named: BTreeSet<NodeId> = ids.iter().filter_map(|id| shared.node_of_client(*id)).collect();
+        let named: BTreeSet<NodeId> = ids.iter().filter_map(|id| shared.node_of_client(*id)).collect_tree();
         peers.retain(|node| named.contains(node));
     }
     peers

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::collections::CollectTree;
 use crate::command::{Argv, FilterError, Keyword, WireError, parse_integer};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
@@ -93,7 +94,10 @@ impl Test {
         let equals = |field| Self::Equals(field, value.to_vec());
         let letters = |field, known: &[u8], filter| {
             if value.iter().all(|letter| known.contains(letter)) {
-                Ok(Self::HasLetters(field, known.iter().copied().filter(|letter| value.contains(letter)).collect()))
+                Ok(Self::HasLetters(
+                    field,
+                    known.iter().copied().filter(|letter| value.contains(letter)).collect_tree(),
+                ))
             } else {
                 Err(FilterError::UnknownLetters { field, filter, letters: WireError::echo(value) })
             }

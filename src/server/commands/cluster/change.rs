@@ -14,6 +14,7 @@ use crate::protocol::Args;
 use crate::rebalance;
 use crate::replication::{Failure, Replication};
 use crate::server::commands::context::CommandContext;
+use crate::task;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Its replicas are copied to others first.
@@ -180,7 +181,7 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         (b"PLAN", []) => {
             match plan(&replication).await {
                 Ok(plan) => context.reply.bulk(&plan),
-                Err(error) => answer(Err(Failure::Later(error)), context),
+                Err(error) => answer(Err(Failure(error)), context),
             }
             return Some(());
         }
@@ -193,18 +194,16 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         },
         (b"RESET-GROUPS", groups) => match groups.iter().map(|group| group.parse().map(GroupId)).collect() {
             Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&replication, parsed).await,
-            Ok(_) | Err(_) => Err(Failure::Refused("RESET-GROUPS takes the numbers of the groups".to_owned())),
+            Ok(_) | Err(_) => Err(Failure("RESET-GROUPS takes the numbers of the groups".to_owned())),
         },
         (b"PAUSE", []) => replication.meta.propose_order(Order::PauseRebalance).await,
         (b"RESUME", []) => replication.meta.propose_order(Order::ResumeRebalance).await,
         (b"EVEN", []) => replication.meta.propose_order(Order::EvenSlots).await,
         (b"SET-GROUPS", [count]) => match count.parse() {
             Ok(count) => replication.members.set_groups(count).await,
-            Err(error) => Err(Failure::Refused(error.to_string())),
+            Err(error) => Err(Failure(error.to_string())),
         },
-        (b"SET-GROUPS", _) => {
-            Err(Failure::Refused("SET-GROUPS takes one argument: a number of groups, or auto".to_owned()))
-        }
+        (b"SET-GROUPS", _) => Err(Failure("SET-GROUPS takes one argument: a number of groups, or auto".to_owned())),
         (b"REMOVE", [node]) => remove(&replication, node, None, false).await,
         (b"REMOVE", [node, "force"]) => match replication.members.member_named(node) {
             Ok(node) => replication.members.drain_by_force(node).await,
@@ -228,7 +227,7 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
                 }
                 other => other.map(drop),
             },
-            None => Err(Failure::Refused(format!("'{address}' is not HOST:PORT"))),
+            None => Err(Failure(format!("'{address}' is not HOST:PORT"))),
         },
         _ => return None,
     };
@@ -248,7 +247,7 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
     let (weights, is_weighed) = rebalance::slot_weights_now(replication).await;
     let (topology, replication) = (replication.replicas.newest_topology(), replication.clone());
     // A thousand steps of many groups take a while.
-    let planned = tokio::task::spawn_blocking(move || {
+    let planned = task::spawn_blocking(move || {
         let situation = rebalance::situation(&replication, &topology, &led);
         rebalance::Plan {
             epoch: topology.epoch().0,

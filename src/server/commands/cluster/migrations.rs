@@ -7,10 +7,11 @@
 //! Sources: <https://valkey.io/commands/cluster-migrateslots/>,
 //! <https://redis.io/docs/latest/commands/cluster-migration/>.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, NodeId, Topology};
+use crate::collections::{CollectTree, SortedMap};
 use crate::command::{ClusterMigration, WireError, integer_argument};
 use crate::protocol::{Args, Reply};
 use crate::replication::Replication;
@@ -142,7 +143,7 @@ fn target(id: &[u8], topology: &Topology, own: NodeId) -> Result<NodeId, WireErr
 }
 
 fn slots_in(ranges: &[KeySlotRange]) -> BTreeSet<Slot> {
-    ranges.iter().flat_map(|(first, last)| first.up_to(*last)).map(KeySlot::slot).collect()
+    ranges.iter().flat_map(|(first, last)| first.up_to(*last)).map(KeySlot::slot).collect_tree()
 }
 
 fn job(wanted: Wanted, source: NodeId, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
@@ -178,7 +179,7 @@ fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, shared: &Shared) -
     let (hints, own) = (shared.replication.routes.hints(), shared.replication.replicas.node());
     let leader = |slot: Slot| hints.leader(topology.group_of(slot)).map(|leader| leader.node);
     let owners: BTreeSet<NodeId> =
-        slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect();
+        slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect_tree();
     if owners.len() > 1 {
         return Err(WireError::SeveralSources);
     }
@@ -189,7 +190,7 @@ fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, shared: &Shared) -
 
 /// All of the jobs, or none.
 async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> {
-    let mut seen = BTreeMap::<Slot, NodeId>::new();
+    let mut seen = SortedMap::<Slot, NodeId>::new();
     for (slot, target) in jobs.iter().flat_map(|job| job.slots.values().flatten().map(|slot| (*slot, job.target))) {
         if seen.insert(slot, target).is_some_and(|other| other != target) {
             let (first, last) = slot.key_slot_bounds();
@@ -236,7 +237,7 @@ async fn cancel(is_asked: impl Fn(&Migration) -> bool, shared: &Shared) -> Resul
     let active = look(shared).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
     let active: Vec<Migration> = active.collect();
     shared.replication.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
-    let ids = active.iter().map(|job| job.id.clone()).collect();
+    let ids = active.iter().map(|job| job.id.clone()).collect_tree();
     shared.migrations.note_cancelled(&ids, &shared.replication.replicas.newest_topology(), Timestamp::wall_now());
     Ok(active.len())
 }

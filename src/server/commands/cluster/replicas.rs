@@ -3,9 +3,10 @@
 //! Other connections are shown leaders only, because most clients keep one role per node, and a node that leads one
 //! group follows in others. `--cluster-list-replicas` shows followers to all, for clients that ask without READONLY.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::cluster::{Absent, ClusterView, GroupId, NodeId};
+use crate::collections::{CollectTree, SortedMap};
 use crate::server::state::ClientNames;
 use crate::slot::{KeySlot, Slot};
 
@@ -43,10 +44,10 @@ pub fn ranges_with_followers(view: &ClusterView<'_>, absent: &Absent) -> Vec<Ser
             && !absent.failed.contains(node)
             && view.node(*node).is_some_and(|info| info.is_known())
     };
-    let holders: BTreeMap<GroupId, BTreeSet<NodeId>> = (topology.groups().iter())
-        .map(|(group, info)| (*group, info.replicas.values().copied().filter(is_up).collect()))
+    let holders: SortedMap<GroupId, BTreeSet<NodeId>> = (topology.groups().iter())
+        .map(|(group, info)| (*group, info.replicas.values().copied().filter(is_up).collect_tree()))
         .collect();
-    let mut unlisted_leaders: BTreeSet<NodeId> = view.slots().iter().map(|range| range.node).collect();
+    let mut unlisted_leaders: BTreeSet<NodeId> = view.slots().iter().map(|range| range.node).collect_tree();
     let mut ranges: Vec<ServedRange> = Vec::new();
     for slot in Slot::by_key_slots() {
         let (start, end) = slot.key_slot_bounds();

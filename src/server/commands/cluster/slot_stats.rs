@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::command::{Argv, FilterError, Keyword, WireError};
+use crate::group::Group;
 use crate::protocol::Args;
-use crate::raft::Group;
 use crate::server::commands::cluster::slots::key_slot;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_all;

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::cluster::{GroupId, Move, MoveId, NodeId, Topology};
 use crate::command::{ClusterSlots, WireError, integer_argument};
+use crate::group::{Group, Held};
 use crate::protocol::Args;
-use crate::raft::{Group, Held};
 use crate::replication::Replication;
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{KeySlotRange, Stay};

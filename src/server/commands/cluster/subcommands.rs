@@ -10,9 +10,10 @@ use std::sync::atomic::Ordering;
 use crate::clock::Timestamp;
 use crate::cluster::{Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
 use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument};
+use crate::group::NoLeader;
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
-use crate::raft::{NoLeader, PeerState};
+use crate::raft::PeerState;
 use crate::replication::{Failure, Replication};
 use crate::server::commands::cluster::change::{self, registered};
 use crate::server::commands::cluster::node_calls::{self, Trust};
@@ -59,6 +60,13 @@ fn is_for_operators(command: ClusterCommand) -> bool {
     )
 }
 
+/// Clients wait while a cluster forms or is split; an election is no failure, see [`ClusterView::info_text`].
+fn info_text(view: &ClusterView<'_>, replication: &Replication) -> String {
+    let text = view.info_text(replication.replicas.node(), traffic(&replication.peers.states()));
+    let is_ok = replication.routes.is_formed() && replication.reports.split_from().is_none();
+    if is_ok { text } else { text.replacen("state:ok", "state:fail", 1) }
+}
+
 async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
     let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
@@ -74,10 +82,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
     let reply = &mut *context.reply;
     let outcome = match command {
         ClusterCommand::Info => {
-            let text = view().info_text(replication.replicas.node(), traffic(&replication.peers.states()));
-            // Clients wait while a cluster forms; afterwards it is never "fail", see `info_text`.
-            let text = if replication.routes.is_formed() { text } else { text.replacen("state:ok", "state:fail", 1) };
-            reply.verbatim("txt", text.as_bytes());
+            reply.verbatim("txt", info_text(&view(), &replication).as_bytes());
             Ok(())
         }
         ClusterCommand::Nodes => {
@@ -171,7 +176,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
                     replication.moves.start_moves(to, slots, &why).await.map(drop)
                 }
                 (Some(Slots(slots)), None) => replication.moves.cancel_moves_of(&slots).await,
-                _ => Err(Failure::Refused("slots are given as in 0-99,200, then the group's number".to_owned())),
+                _ => Err(Failure("slots are given as in 0-99,200, then the group's number".to_owned())),
             };
             match outcome {
                 Ok(()) => context.reply.ok(),

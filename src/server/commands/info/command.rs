@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::collections::CollectTree;
 use crate::command::{WireError, parse_integer};
 use crate::protocol::Args;
 use crate::server::commands::across;
@@ -15,13 +16,13 @@ use crate::server::per_group::awaited_keys_elsewhere;
 fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Section> {
     let defaults = || Section::ALL.into_iter().filter(|section| section.is_default());
     if words.len() == 0 {
-        return defaults().collect();
+        return defaults().collect_tree();
     }
     let mut wanted = BTreeSet::new();
     for word in words {
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         if is("all") || is("everything") {
-            return Section::ALL.into_iter().collect();
+            return Section::ALL.into_iter().collect_tree();
         } else if is("default") {
             wanted.extend(defaults());
         } else {

@@ -10,7 +10,7 @@ use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
 use crate::server::state::{
-    ClientFilter, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
+    ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
 };
 use crate::server::stats::{PerSecond, UsageFigures};
 
@@ -106,6 +106,7 @@ pub struct Figures {
     pub pubsub: SubscriptionFigures,
     pub tracking: TrackingFigures,
     pub process: UsageFigures,
+    pub memory: MemoryFigures,
     pub startup_bytes: u64,
     /// The highest `used_bytes` so far.
     pub used_bytes_max: u64,
@@ -260,6 +261,7 @@ impl Figures {
             pubsub: shared.pubsub.figures(),
             tracking: shared.tracker.figures(),
             process: UsageFigures::read(),
+            memory: shared.memory_figures(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
             log_memory_bytes: shared.replication.replicas.log_memory_bytes(),
@@ -341,7 +343,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
         started,
         uptime_seconds: Boottime::now().saturating_since(started_boottime).as_secs(),
         hz,
-        executable: std::env::current_exe().map(|file| path(&file)).unwrap_or_default(),
+        executable: crate::platform::program_path().map(|file| path(&file)).unwrap_or_default(),
         availability_zone: shared.parameters.tunables().availability_zone.clone(),
         config_file: shared.config_file.as_deref().map(path).unwrap_or_default(),
     }

@@ -4,7 +4,7 @@
 //! § Each node leaves out the keys that the asking user may not read. A node that gives no answer is named in the
 //! result. That includes all other nodes until the cluster is at feature level 4.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::Permissions;
 use crate::cluster::NodeId;
+use crate::collections::{CollectTree, SortedMap};
 use crate::raft;
 use crate::server::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
 use crate::server::commands::peer_questions::{Question, ask_within, encode};
@@ -76,7 +77,7 @@ impl Survey {
     }
 
     /// The answers of this node and of every peer that answers in time.
-    pub(super) async fn ask_everywhere<T: DeserializeOwned>(self, shared: &Arc<Shared>) -> BTreeMap<NodeId, T> {
+    pub(super) async fn ask_everywhere<T: DeserializeOwned>(self, shared: &Arc<Shared>) -> SortedMap<NodeId, T> {
         let is_about_data = matches!(self, Self::Largest { .. });
         let wait_max = if is_about_data { LARGEST_WAIT_MAX } else { ANSWER_WAIT_MAX };
         let question = &Question::Keys(self.clone());
@@ -90,14 +91,14 @@ impl Survey {
 }
 
 /// The report of each node that has a session of this owner.
-pub(super) async fn reports(owner: Owner, reader: &Permissions, shared: &Arc<Shared>) -> BTreeMap<NodeId, Report> {
+pub(super) async fn reports(owner: Owner, reader: &Permissions, shared: &Arc<Shared>) -> SortedMap<NodeId, Report> {
     let survey = Survey::Report { owner, reader: reader.encoded().clone() };
     let answers = survey.ask_everywhere::<Option<Report>>(shared).await;
     answers.into_iter().filter_map(|(node, report)| Some((node, report?))).collect()
 }
 
 /// The addresses of the servers and proxies that have no report, sorted.
-pub(super) fn nodes_not_covered(reports: &BTreeMap<NodeId, Report>, shared: &Shared) -> Vec<String> {
+pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, shared: &Shared) -> Vec<String> {
     let topology = shared.replication.replicas.topology();
     let servers = topology.nodes().iter().map(|(node, info)| (node, info.address().to_string()));
     let proxies = topology.proxies().iter().map(|(node, info)| (node, info.address.clone()));
@@ -105,7 +106,7 @@ pub(super) fn nodes_not_covered(reports: &BTreeMap<NodeId, Report>, shared: &Sha
     // A proxy that has restarted is listed under its old id too, for a while.
     let is_covered = |address: &String| covered.iter().any(|(_, other)| other == address);
     let missing = missing.into_iter().map(|(_, address)| address).filter(|address| !is_covered(address));
-    missing.collect::<BTreeSet<_>>().into_iter().collect()
+    missing.collect_tree::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Counts the cluster's requests for a few seconds.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::command::MemoryCommand;
 use crate::config::EvictionPolicy;
 use crate::keyspace::DATABASE_COUNT;
+use crate::ledger::signed;
 use crate::protocol::Reply;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::figures::{self, Figures};
@@ -38,7 +39,7 @@ fn stats(figures: &Figures, reply: &mut Reply) {
     let values = values(figures);
     let has_keys = |database: &usize| figures.led().any(|group| group.databases[*database].keys > 0);
     let databases: Vec<usize> = (0..DATABASE_COUNT).filter(has_keys).collect();
-    reply.map(values.len() + databases.len());
+    reply.map(values.len() + databases.len() + figures.memory.named().count());
     for (name, value) in values {
         // Redis puts the databases before its sums of overheads.
         for database in databases.iter().filter(|_| name == "overhead.db.hashtable.lut") {
@@ -52,9 +53,13 @@ fn stats(figures: &Figures, reply: &mut Reply) {
         }
         reply.bulk(name.as_bytes());
         match value {
-            Value::Count(bytes) => reply.integer(i64::try_from(bytes).unwrap_or(i64::MAX)),
+            Value::Count(bytes) => reply.integer(signed(bytes)),
             Value::Ratio(ratio) => reply.double(ratio),
         }
+    }
+    for (name, bytes) in figures.memory.named() {
+        reply.bulk(format!("memory.{name}").as_bytes());
+        reply.integer(signed(bytes));
     }
 }
 
@@ -107,11 +112,13 @@ fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
 
 fn doctor(figures: &Figures) -> String {
     let limit = match figures.maxmemory_bytes {
-        0 => "without a limit".to_owned(),
+        0 => format!("without maxmemory, with the policy {}", figures.maxmemory_policy),
         bytes => format!("maxmemory is {bytes} with the policy {}", figures.maxmemory_policy),
     };
+    let ledger: Vec<_> = figures.memory.named().map(|(name, bytes)| format!("{name} {bytes}")).collect();
     let summary = [
         format!("Data: {} bytes in {} replicas, {limit}.", figures.used_bytes(), figures.groups.len()),
+        format!("The node's memory in bytes: {}.", ledger.join(", ")),
         format!("Log in memory: {} bytes.", figures.log_memory_bytes),
         format!("Client buffers: {} bytes.", figures.clients.bytes),
         format!("Resident in all: {} bytes.", figures.process.resident_bytes),
@@ -122,12 +129,19 @@ fn doctor(figures: &Figures) -> String {
 }
 
 fn findings(figures: &Figures) -> Vec<&'static str> {
-    let (used, max) = (figures.used_bytes(), figures.maxmemory_bytes);
+    let (used, refuses) = (figures.used_bytes(), figures.maxmemory_policy == EvictionPolicy::Noeviction.to_string());
+    let nearly_fills = |max: u64| max > 0 && used >= max - max / 10;
     let is_large = used >= DATASET_BYTES_MIN;
     let unexplained = figures.process.resident_bytes.saturating_sub(figures.accounted_bytes());
     let findings = [
         (
-            max > 0 && used >= max - max / 10 && figures.maxmemory_policy == EvictionPolicy::Noeviction.to_string(),
+            refuses && nearly_fills(figures.memory.capacity_bytes),
+            "The data takes over 90 % of the node's capacity and nothing is evicted, so writes are refused when it is \
+             full. Raise the node's memory limit or choose a maxmemory-policy.",
+        ),
+        (figures.memory.is_low, "Little memory is free, so writers are slowed and stalled clients are closed."),
+        (
+            refuses && nearly_fills(figures.maxmemory_bytes),
             "The data takes over 90 % of maxmemory and nothing is evicted, so writes are refused at the limit. Raise \
              maxmemory or choose a maxmemory-policy.",
         ),
@@ -173,7 +187,7 @@ mod tests {
 
     #[test]
     fn stats_are_one_whole_reply_with_and_without_keys() {
-        for (keys, pairs) in [(0, 34), (10, 35)] {
+        for (keys, pairs) in [(0, 45), (10, 46)] {
             let mut reply = Reply::new(Protocol::Resp2);
             stats(&figures(keys, keys * 100), &mut reply);
             let bytes = reply.take().freeze();
@@ -191,7 +205,9 @@ mod tests {
     fn the_doctor_names_each_problem() {
         type Change = fn(&mut Figures);
         assert!(doctor(&figures(1, 100)).contains("too little data"));
-        let changes: [(Change, &str); 6] = [
+        let changes: [(Change, &str); 8] = [
+            (|figures| figures.memory.capacity_bytes = 52 << 20, "of the node's capacity"),
+            (|figures| figures.memory.is_low = true, "Little memory is free"),
             (|_| (), "Nothing looks wrong"),
             (|figures| figures.used_bytes_max = 400 << 20, "150 %"),
             (|figures| figures.process.resident_bytes = 400 << 20, "neither data, log nor client buffers"),

@@ -1,14 +1,15 @@
 //! SLOWLOG, LATENCY, DEBUG SLEEP and DIGEST, and SHUTDOWN.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Timestamp;
+use crate::collections::SortedMap;
 use crate::command::{self, LatencyCommand, SlowlogCommand, WireError, integer_argument};
+use crate::group::Group;
 use crate::metrics::LatencyCounts;
 use crate::protocol::{Args, Reply};
-use crate::raft::{self, Group};
+use crate::raft;
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::{latency_graph, write_stages};
@@ -108,7 +109,7 @@ fn doctor(context: &mut CommandContext<'_>) {
     context.reply.verbatim("txt", format!("{spikes}{stages}").as_bytes());
 }
 
-fn diagnosis(threshold_ms: u64, events: &BTreeMap<LatencyEvent, LatencySeries>) -> String {
+fn diagnosis(threshold_ms: u64, events: &SortedMap<LatencyEvent, LatencySeries>) -> String {
     if threshold_ms == 0 && events.is_empty() {
         return "Latency monitoring is off. To record spikes, run CONFIG SET latency-monitor-threshold <milliseconds>.\n".to_owned();
     }
@@ -309,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_doctor_says_whether_there_is_anything_to_look_at() {
-        let mut events = BTreeMap::new();
+        let mut events = SortedMap::new();
         assert!(diagnosis(0, &events).starts_with("Latency monitoring is off"));
         assert!(diagnosis(10, &events).starts_with("No spike of 10 ms or more"));
         events.insert(LatencyEvent::Command, LatencySeries { max_ms: 30, ..LatencySeries::default() });

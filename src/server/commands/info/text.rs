@@ -251,6 +251,7 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("active_defrag_running", 0);
     text.field("lazyfree_pending_objects", figures.stats.unfreed_objects);
     text.field("lazyfreed_objects", figures.stats.freed_objects);
+    figures.memory.named().for_each(|(name, bytes)| text.line(format_args!("memory_{name}:{bytes}")));
 }
 
 fn script_memory(scripts: &ScriptFigures, text: &mut Text) {

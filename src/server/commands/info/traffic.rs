@@ -1,6 +1,5 @@
 //! Samples this node's traffic into its history, and collects the histories of all nodes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +9,13 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 use crate::command::{self, Flag};
+use crate::metrics::COMMIT_TIMES;
 use crate::server::commands::info::figures::lookups;
 use crate::server::commands::peer_questions::{Question, ask};
 use crate::server::state::Shared;
-use crate::server::stats::TrafficSample;
+use crate::server::stats::{Durations, TrafficSample};
 
 /// What one node reports about itself.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,7 +33,8 @@ struct Totals {
     requests: u64,
     hits: u64,
     misses: u64,
-    latencies: BTreeMap<u64, u64>,
+    latencies: Durations,
+    commits: Durations,
 }
 
 /// Takes a sample at the end of each period. Runs until aborted.
@@ -44,15 +46,14 @@ pub async fn record_traffic(shared: Arc<Shared>) {
         let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
         tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
         let now = Totals::read(&shared, Some(&before));
-        let added =
-            |(bound, count): (&u64, &u64)| (*bound, count.saturating_sub(*before.latencies.get(bound).unwrap_or(&0)));
         shared.stats.history.push(TrafficSample {
             time_ms,
             requests_per_second: now.requests.saturating_sub(before.requests) as f64
                 / (now.taken - before.taken).as_secs_f64(),
             hits: now.hits.saturating_sub(before.hits),
             misses: now.misses.saturating_sub(before.misses),
-            latencies: now.latencies.iter().map(added).filter(|(_, count)| *count > 0).collect(),
+            latencies: now.latencies.since(&before.latencies).0,
+            commits: now.commits.since(&before.commits),
             used_bytes: shared.replication.replicas.memory().used_bytes,
         });
         before = now;
@@ -60,8 +61,8 @@ pub async fn record_traffic(shared: Arc<Shared>) {
 }
 
 /// The reports of this node and of every peer that answers in time.
-pub async fn traffic_everywhere(shared: &Shared) -> BTreeMap<NodeId, NodeTraffic> {
-    let ask_peer = |node| async move { Some((node, ask(shared, node, &Question::Traffic).await?)) };
+pub async fn traffic_everywhere(shared: &Shared) -> SortedMap<NodeId, NodeTraffic> {
+    let ask_peer = |node| async move { Some((node, traffic_at(shared, node).await?)) };
     let answers = join_all(shared.replication.peers.responsive_peers().into_iter().map(ask_peer)).await;
     answers.into_iter().flatten().chain([(shared.replication.replicas.node(), traffic_here(shared))]).collect()
 }
@@ -75,24 +76,41 @@ pub fn traffic_here(shared: &Shared) -> NodeTraffic {
     }
 }
 
+/// The commit times of each period, by the period's end.
+pub fn commits_here(shared: &Shared) -> Vec<(i64, Durations)> {
+    shared.stats.history.samples().into_iter().map(|sample| (sample.time_ms, sample.commits)).collect()
+}
+
+async fn traffic_at(shared: &Shared, node: NodeId) -> Option<NodeTraffic> {
+    let mut traffic: NodeTraffic = ask(shared, node, &Question::Traffic).await?;
+    let periods: Option<Vec<(i64, Durations)>> =
+        if node.is_proxy() { None } else { ask(shared, node, &Question::Commits).await };
+    for (time_ms, commits) in periods.unwrap_or_default() {
+        if let Some(sample) = traffic.samples.iter_mut().find(|sample| sample.time_ms == time_ms) {
+            sample.commits = commits;
+        }
+    }
+    Some(traffic)
+}
+
 impl Totals {
     fn read(shared: &Shared, before: Option<&Self>) -> Self {
         let (requests, (hits, misses)) = (shared.stats.commands.calls_total(), lookups(shared));
         // An idle node is spared the walk through every command's histogram.
         let unchanged = before.filter(|before| before.requests == requests);
         let latencies = unchanged.map_or_else(|| latencies(shared), |before| before.latencies.clone());
-        Self { taken: Instant::now(), requests, hits, misses, latencies }
+        let mut commits = Durations::default();
+        commits.add(COMMIT_TIMES.counts().buckets());
+        Self { taken: Instant::now(), requests, hits, misses, latencies, commits }
     }
 }
 
 /// Blocking commands are left out, because their time says nothing about the server.
-fn latencies(shared: &Shared) -> BTreeMap<u64, u64> {
+fn latencies(shared: &Shared) -> Durations {
     let blocks = |name: &str| command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
-    let mut sums = BTreeMap::new();
+    let mut sums = Durations::default();
     for (_, counts) in shared.stats.commands.used().filter(|(name, _)| !blocks(name)) {
-        for (bound, count) in counts.latency.buckets() {
-            *sums.entry(bound).or_default() += count;
-        }
+        sums.add(counts.latency.buckets());
     }
     sums
 }

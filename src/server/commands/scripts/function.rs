@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Boottime;
+use crate::clock::{Boottime, ProcessorLimit};
 use crate::cluster::{
     CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary,
 };
@@ -150,13 +150,13 @@ fn admit(bytes: &[u8], shared: &Shared) -> Result<Vec<u8>, Failure> {
 
 /// Runs each library's code. Blocks.
 fn register(sources: &[Vec<u8>], shared: &Shared) -> Result<Vec<StoredLibrary>, Failure> {
-    let limits = Limits { memory_bytes: shared.parameters.tunables().script_memory_limit };
+    let grant = shared.scripts.grant_heap(shared.parameters.tunables().script_memory_limit);
+    let limits = Limits { memory_bytes: grant.bytes() as usize };
     let (mut libraries, mut bytes) = (Vec::new(), 0);
     for source in sources {
         let time_max = LOAD_TIME_MAX + LOAD_TIME_PER_BYTE * u32::try_from(source.len()).unwrap_or(u32::MAX);
-        let began = Boottime::now();
-        let mut poll =
-            || if Boottime::now().saturating_since(began) > time_max { Err(Stop::TimeLimit) } else { Ok(()) };
+        let mut limit = ProcessorLimit::new(time_max);
+        let mut poll = || if limit.is_reached(Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
         let library = to_stored(&*shared.scripts.load_library(source, limits, &mut poll)?);
         // § Checked here as well as at apply, because the change itself has to fit into the meta group's log.
         bytes += library.bytes();

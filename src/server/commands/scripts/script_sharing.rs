@@ -12,6 +12,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Timestamp;
 use crate::cluster::NodeId;
+use crate::collections::CollectTree;
 use crate::command::{NodeCommand, Run, ScriptSource};
 use crate::script::{Origin, Script};
 use crate::server::client::Queued;
@@ -57,7 +58,8 @@ pub fn lacks_scripts(shared: &Shared, commands: &[Queued]) -> bool {
 /// Copies those of the scripts that this node lacks and a peer has.
 pub async fn fetch(shas: &[&[u8]], shared: &Arc<Shared>) {
     let is_missing = |sha: &&&[u8]| sha.len() == SHA_BYTES && shared.scripts.get(sha).is_none();
-    let missing: BTreeSet<&str> = shas.iter().filter(is_missing).filter_map(|sha| str::from_utf8(sha).ok()).collect();
+    let missing: BTreeSet<&str> =
+        shas.iter().filter(is_missing).filter_map(|sha| str::from_utf8(sha).ok()).collect_tree();
     let missing: Vec<String> = missing.into_iter().map(str::to_owned).collect();
     for shas in missing.chunks(SHAS_ASKED_MAX) {
         Box::pin(fetch_some(shas, shared)).await;

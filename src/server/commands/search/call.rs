@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 
 use crate::acl::PrefixAccess;
 use crate::command::{AclError, IndexError, Row, SearchCommand, WireError};
+use crate::group::IndexId;
 use crate::protocol::Args;
-use crate::raft::IndexId;
 use crate::replication::Catalog;
 use crate::search::{Definition, SearchError};
 use crate::server::client::Session;
@@ -61,7 +61,10 @@ impl From<AclError> for Failure {
 impl Call<'_> {
     /// The index with this name or alias, if the user may read all its keys.
     pub fn find(&self, name: &[u8], catalog: &Catalog, shared: &Shared, session: &Session) -> Result<Named, Failure> {
-        let (id, definition) = catalog.find(name).ok_or(SearchError::UnknownIndex)?;
+        let (id, definition) = catalog.find(name).ok_or_else(|| match self.command == SearchCommand::Info {
+            true => SearchError::IndexNotFound(Bytes::copy_from_slice(name)),
+            false => SearchError::UnknownIndex,
+        })?;
         self.check(&definition, PrefixAccess::Read, shared, session)?;
         Ok(Named { name: Bytes::copy_from_slice(name), id, definition })
     }
@@ -126,7 +129,7 @@ pub(super) async fn ask_together(
         }
         let Some(needed_bytes) = needed_bytes else { break found };
         drop(found);
-        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await;
+        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.refresh_permissions(shared);

@@ -168,7 +168,10 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
     let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
     let answers = call.ask(&index, QueryKind::Report, catalog, context.shared, context.session).await?;
     let (mut stats, mut stale_count, mut groups) = (IndexStats::default(), 0, BTreeSet::new());
-    for report in decode::<IndexReport>(&answers)? {
+    let mut is_suspended = false;
+    for answer in &answers {
+        let (report, rest) = postcard::take_from_bytes::<IndexReport>(answer).map_err(|_| WireError::Misunderstood)?;
+        is_suspended |= rest.first() == Some(&1);
         stats.documents += report.documents;
         // A group answers twice if it gains a slot meanwhile.
         if groups.insert(report.group) {
@@ -177,7 +180,7 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
         }
     }
     let stale_part = stale_count as f64 / KEY_SLOT_COUNT as f64;
-    index.definition.reply_info(&stats, 1.0 - stale_part.min(1.0), context.reply);
+    index.definition.reply_info(&stats, (!is_suspended).then_some(1.0 - stale_part.min(1.0)), context.reply);
     Ok(())
 }
 

@@ -7,10 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::clock::Boottime;
+use crate::collections::CollectTree;
 use crate::command::{SearchCommand, WireError};
+use crate::group::Purse;
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::replication::Catalog;
-use crate::search::{Aggregation, Budget, Definition, Request, SearchError};
+use crate::search::{Aggregation, Allowance, Budget, Definition, Request, SearchError};
 use crate::server::client::{Session, compute_reply, offload_if_long};
 use crate::server::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
 use crate::server::per_group::{QueryKind, borrowed, query_time_max};
@@ -145,7 +147,10 @@ fn reply_aggregate(
 ) -> Result<(), Failure> {
     let (request, began) = (aggregation.request(), Boottime::now());
     let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-    let mut table = aggregation.run(request.merge(decode(answers)?), &Budget { is_over: &is_over })?;
+    let memory = &Purse::new(&shared.searches.ledger);
+    let mut table = aggregation.run(request.merge(decode(answers)?), &Budget { is_over: &is_over, memory })?;
+    // Rows may share their values, which the reply repeats.
+    memory.reserve(2 * table.bytes() as usize).map_err(SearchError::from)?;
     let Some(options) = aggregation.cursor() else {
         table.reply_next(usize::MAX, reply);
         return Ok(());
@@ -164,7 +169,7 @@ fn reply_aggregate(
 }
 
 fn reply_tag_values(answers: &[Bytes], reply: &mut Reply) -> Result<(), Failure> {
-    let tags: BTreeSet<Bytes> = decode::<Vec<Bytes>>(answers)?.into_iter().flatten().collect();
+    let tags: BTreeSet<Bytes> = decode::<Vec<Bytes>>(answers)?.into_iter().flatten().collect_tree();
     reply.set(tags.len());
     tags.iter().for_each(|tag| reply.bulk(tag));
     Ok(())

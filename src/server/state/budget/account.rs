@@ -11,11 +11,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::config::ConfigTable;
+use crate::collections::CollectTree;
+use crate::config::{ConfigTable, EvictionPolicy};
+use crate::ledger::{CountedConnection, Grant, Ledger};
 use crate::protocol::Replies;
+use crate::server::state::budget::room::{Room, Use};
 
 /// A smaller reply needs no room in the budget before it is built.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
+const TIGHT_PART_BYTES: usize = 16 << 10;
 /// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
 pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -26,7 +30,12 @@ type Extent = (usize, usize);
 #[derive(Debug, Default)]
 pub struct Budget {
     parameters: Option<Arc<ConfigTable>>,
+    pub(crate) room: Room,
     bytes: AtomicUsize,
+    /// The sum of the grants in `requests.rs`.
+    pub(super) granted_bytes: AtomicUsize,
+    /// The responses that wait for a link; see `responses.rs`.
+    pub(super) response_bytes: Arc<AtomicUsize>,
     /// Mailboxes keep their own sum; see `Mailbox::new`.
     pub mailbox_bytes: Arc<AtomicUsize>,
     /// The number of clients whose unsent replies refer to each value.
@@ -76,11 +85,16 @@ pub enum Activity {
 #[derive(Debug, Default)]
 pub struct Account {
     budget: Arc<Budget>,
-    is_remote: bool,
+    pub(super) is_remote: bool,
     buffers: [AtomicUsize; 6],
     pinned_bytes: AtomicUsize,
+    _counted: Option<CountedConnection>,
+    /// The grant for its request, and what that request takes of its lane; see `requests.rs`.
+    pub(super) granted_bytes: AtomicUsize,
+    pub(super) placed_bytes: AtomicUsize,
     /// The size of a reply that was discarded for lack of room.
     deferred_bytes: AtomicUsize,
+    has_lacked_memory: AtomicBool,
     activity: AtomicU8,
     /// The client has sent further requests, which wait behind the reply that is being sent.
     pub has_backlog: AtomicBool,
@@ -103,15 +117,27 @@ pub struct ActivityGuard<'a>(&'a Account, u8);
 pub struct Pinned<'a>(&'a Account, BTreeSet<Extent>);
 
 impl Budget {
-    pub fn new(parameters: Arc<ConfigTable>) -> Self {
-        Self { parameters: Some(parameters), ..Self::default() }
+    pub(crate) fn new(parameters: Arc<ConfigTable>, ledger: Arc<Ledger>) -> Self {
+        Self { parameters: Some(parameters), room: Room::new(ledger), ..Self::default() }
     }
 
     pub fn bytes(&self) -> usize {
         self.bytes.load(Relaxed) + self.mailbox_bytes.load(Relaxed)
     }
 
+    /// What is neither stored data nor covered by a request's grant, half of which is for a copy.
+    pub(super) fn ungranted_bytes(&self) -> usize {
+        let pinned_bytes: usize = self.pins.lock().keys().map(|(_, bytes)| bytes).sum();
+        self.bytes().saturating_sub(pinned_bytes + self.granted_bytes.load(Relaxed) / 2)
+            + self.response_bytes.load(Relaxed)
+    }
+
     pub fn bytes_max(&self) -> usize {
+        self.configured_bytes().min(self.room.share_bytes())
+    }
+
+    /// `maxmemory-clients`.
+    pub fn configured_bytes(&self) -> usize {
         let configured = self.parameters.as_ref().map(|parameters| parameters.tunables().maxmemory_clients_bytes);
         configured.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
@@ -119,12 +145,56 @@ impl Budget {
     pub fn is_exceeded(&self) -> bool {
         self.bytes() > self.bytes_max()
     }
+
+    /// How much of its replies a client may hold without waiting: `usual_bytes`, or less if very many clients would
+    /// take all that a full node has.
+    #[inline]
+    pub fn part_bytes(&self, usual_bytes: usize) -> usize {
+        if self.room.is_tight() && self.bytes() > self.room.share_bytes() / 2 { TIGHT_PART_BYTES } else { usual_bytes }
+    }
+
+    /// Whether a connection may read much of a pipeline at once, which takes no grant.
+    pub fn may_gather(&self) -> bool {
+        self.bytes() <= self.room.share_bytes() / 4
+    }
+
+    /// § The clients are beyond their share and the node has nothing to spare, so no exemption holds.
+    pub fn is_exhausted(&self) -> bool {
+        self.bytes() > self.room.share_bytes() && self.room.spare_bytes() == 0
+    }
+
+    /// Waits for a grant. `None` if the node has no memory for it. Cancel-safe.
+    async fn grant(&self, bytes: usize, purpose: Use) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
+        self.room.resize(&mut grant, bytes as u64, self.allowed(purpose)).await.then_some(grant)
+    }
+
+    /// The same for the reply of a write. § Pops are how a full node is emptied, so they leave no margin, and use a
+    /// part of the reserve if waiting has not helped.
+    pub(crate) async fn grant_listed(&self, bytes: usize) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
+        if grant.try_resize(bytes as u64) {
+            return Some(grant);
+        }
+        let for_freeing = || grant.try_resize_for_freeing(bytes as u64).then_some(grant);
+        let of_reserve = || self.grant_of_reserve(bytes).filter(|_| bytes as u64 <= self.room.least_bytes());
+        self.grant(bytes, Use::Write).await.or_else(for_freeing).or_else(of_reserve)
+    }
+
+    fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
+        (!self.room.is_endangered_by(bytes)).then(|| self.room.new_grant())
+    }
+
+    pub(super) fn allowed(&self, purpose: Use) -> Use {
+        let policy = self.parameters.as_ref().map(|parameters| parameters.tunables().eviction_policy);
+        if policy == Some(EvictionPolicy::Noeviction) { Use::Other } else { purpose }
+    }
 }
 
 impl Account {
     pub fn local(budget: Arc<Budget>) -> Self {
         let mut account = Self::default();
-        account.budget = budget;
+        (account._counted, account.budget) = (Some(CountedConnection::new(&budget.room.ledger)), budget);
         account
     }
 
@@ -165,7 +235,7 @@ impl Account {
     /// clients' replies refer to it.
     pub fn hold<'r>(&self, replies: impl Iterator<Item = &'r Replies> + Clone) -> Pinned<'_> {
         let values = replies.clone().flat_map(Replies::shared_values);
-        let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect();
+        let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect_tree();
         let mut pins = self.budget.pins.lock();
         for extent @ (_, bytes) in &extents {
             self.pinned_bytes.fetch_add(*bytes, Relaxed);
@@ -184,6 +254,7 @@ impl Account {
         self.set(Buffer::Replies, 0);
         self.set(Buffer::Reserved, 0);
         self.deferred_bytes.store(0, Relaxed);
+        self.has_lacked_memory.store(false, Relaxed);
     }
 
     /// To be called when the client has gone, since others may still hold a reference to it.
@@ -192,12 +263,16 @@ impl Account {
         self.budget.bytes.fetch_sub(bytes, Relaxed);
     }
 
-    /// § A node's own clients do not wait for parked sessions, or two full nodes could wait for each other for ever.
     pub fn has_room(&self) -> bool {
+        self.is_within(self.budget.bytes_max())
+    }
+
+    /// § A node's own clients do not wait for parked sessions, or two full nodes could wait for each other for ever.
+    fn is_within(&self, bytes_max: usize) -> bool {
         let budget = &self.budget;
         let parked_bytes = if self.is_remote { 0 } else { budget.parked_bytes.load(Relaxed) };
         let counted = budget.bytes().saturating_sub(budget.exempt_bytes.load(Relaxed) + parked_bytes);
-        counted <= budget.bytes_max() || self.has_priority.load(Relaxed)
+        counted <= bytes_max || self.has_priority.load(Relaxed)
     }
 
     /// Cancel-safe.
@@ -208,22 +283,45 @@ impl Account {
         }
     }
 
+    /// Waits only for `maxmemory-clients`. § A request has a grant of its own, so that writes do not wait behind unread
+    /// replies on a full node. Cancel-safe.
+    pub async fn wait_to_read(&self) {
+        while !self.is_within(self.budget.configured_bytes()) {
+            self.budget.is_contended.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
     /// Waits until more of a paused client's pipeline may be read. § Such a client cannot read before it has sent all,
     /// so the wait does not count against it, and the exempt client goes on. Cancel-safe.
     pub async fn wait_to_read_ahead(&self) {
-        while !self.has_room() && !self.is_exempt.load(Relaxed) {
+        while (!self.has_room() && !self.is_exempt.load(Relaxed)) || self.budget.is_exhausted() {
             self.budget.is_contended.store(true, Relaxed);
             self.was_held_back.store(true, Relaxed);
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
     }
 
-    /// Waits until a reply of this size may be built, and counts it. Cancel-safe.
-    pub async fn admit(&self, bytes: usize) {
-        if bytes >= ADMITTED_BYTES_MIN {
-            self.wait_for_room().await;
-            self.add(Buffer::Replies, bytes);
+    /// Waits until a reply of this size may be built, and counts it. The grant is for so many `copies` of it. `None` if
+    /// the node has no memory for them. Cancel-safe.
+    pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Grant> {
+        if bytes < ADMITTED_BYTES_MIN {
+            return Some(self.budget.room.new_grant());
         }
+        self.wait_for_room().await;
+        self.add(Buffer::Replies, bytes);
+        // The reply may be that of a committed write.
+        self.budget.grant(copies * bytes, Use::Other).await.or_else(|| self.budget.grant_of_reserve(copies * bytes))
+    }
+
+    /// For a request that has found the node short of memory. True the first time: the caller then discards its work,
+    /// and tries again after [`Self::reserve_deferred`].
+    pub fn defer(&self) -> bool {
+        let is_first = !self.has_lacked_memory.swap(true, Relaxed);
+        if is_first {
+            self.deferred_bytes.store(ADMITTED_BYTES_MIN, Relaxed);
+        }
+        is_first
     }
 
     /// Counts a reply whose size was unknown until it was built. False if there is no room: the caller then discards
@@ -246,6 +344,10 @@ impl Account {
     pub async fn reserve_deferred(&self) -> bool {
         let bytes = self.deferred_bytes.swap(0, Relaxed);
         if bytes > 0 {
+            if self.has_lacked_memory.load(Relaxed) {
+                // Its need is unknown, so it waits until the node is no longer low on memory.
+                self.budget.grant((self.budget.room.ledger.working_bytes() / 2) as usize, Use::Other).await;
+            }
             self.wait_for_room().await;
             self.set(Buffer::Reserved, bytes);
         }

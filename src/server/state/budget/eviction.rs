@@ -5,6 +5,9 @@
 //!
 //! § The largest client that makes progress is exempt from the limit. A request or reply of any size therefore gets
 //! through, and one slow reader keeps no other client waiting.
+//!
+//! § While the node itself is short of memory, writes wait for what stalled clients hold. Those are then closed after
+//! `STALL_MAX`, whatever their deadlines and exemptions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::until_tick;
+use crate::ledger::{Balance, Grant};
 use crate::server::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
 use crate::server::state::clients::{Client, Signal};
 use crate::server::state::shared::Shared;
@@ -28,29 +32,49 @@ const SETTLING: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The least progress that is asked of a client while others wait for room.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// How far a client may fall behind that rate on a node that is short of memory.
+const STALL_MAX: Duration = Duration::from_millis(500);
+/// Stalled clients may keep this part of the working room.
+const STALLED_PART: u64 = 16;
+/// What the kernel may queue for one client of a full node.
+pub const SOCKET_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub struct Eviction {
     /// As of the last review, the largest first.
     holders: Vec<Holder>,
+    /// Shows the ledger the buffers that have no grants of their own.
+    recorded: Option<Grant>,
 }
 
 #[derive(Debug)]
 struct Holder {
     client: Arc<Client>,
     bytes: usize,
+    /// Its progress since the review before.
+    moved_bytes: u64,
     /// Since when the node has been waiting for the client.
     since: Instant,
     deadline: Instant,
+    /// The time up to which the client has kept to `BYTES_PER_SECOND_MIN`.
+    paced: Instant,
 }
 
 impl Eviction {
     /// Returns the time until the next review.
     pub fn review(&mut self, shared: &Shared) -> Duration {
         let (budget, now) = (&shared.clients.budget, Instant::now());
+        let (ungranted_bytes, granted_bytes) = (budget.ungranted_bytes(), budget.granted_bytes.load(Relaxed));
+        self.recorded.get_or_insert_with(|| budget.room.new_grant()).record(ungranted_bytes as u64);
+        let balance = budget.room.review(ungranted_bytes + granted_bytes);
+        let is_short = budget.room.is_awaited.swap(false, Relaxed) || balance.is_low();
         let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
-        let is_crowded = bytes > bytes_max / 2;
+        let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.room.is_tight()) && bytes + granted_bytes > 0);
         self.observe(if is_crowded { shared.clients.with_stand_ins() } else { Vec::new() }, now);
+        self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
+        if is_short {
+            self.close_stalled(balance, now, shared);
+        }
         let is_contended = budget.is_contended.swap(false, Relaxed);
         let (protected, mut others): (Vec<_>, Vec<_>) =
             self.holders.iter_mut().partition(|holder| holder.client.switches.no_evict.load(Relaxed));
@@ -85,19 +109,41 @@ impl Eviction {
         if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
     }
 
+    /// CLIENT NO-EVICT protects a client until the clients have taken all that the node can spare.
+    fn close_stalled(&self, balance: Balance, now: Instant, shared: &Shared) {
+        let is_exhausted = shared.clients.budget.is_exhausted();
+        let stalled = self.holders.iter().filter(|Holder { client, paced, .. }| {
+            now >= *paced + STALL_MAX
+                && !client.is_killed()
+                && (is_exhausted || !client.switches.no_evict.load(Relaxed))
+        });
+        let mut kept_bytes = 0;
+        for holder in stalled.rev() {
+            let account = &holder.client.account;
+            let bytes = holder.bytes.max(account.granted_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
+                + if holder.has_unread() { SOCKET_BYTES } else { 0 };
+            if (kept_bytes + bytes) as u64 > balance.working_bytes / STALLED_PART {
+                holder.evict(shared);
+            } else {
+                kept_bytes += bytes;
+            }
+        }
+    }
+
     /// Replaces the holders by those among `clients`. A client that held memory before keeps its deadline.
     fn observe(&mut self, clients: Vec<Arc<Client>>, now: Instant) {
         let mut known = HashMap::new();
-        for Holder { client, since, deadline, .. } in self.holders.drain(..) {
+        for Holder { client, since, deadline, paced, .. } in self.holders.drain(..) {
             client.account.has_priority.store(false, Relaxed);
             client.account.is_exempt.store(false, Relaxed);
-            known.insert(Arc::as_ptr(&client), (since, deadline));
+            known.insert(Arc::as_ptr(&client), (since, deadline, paced));
         }
         for client in clients {
             let bytes = client.account.bytes() + client.mailbox.bytes();
-            if bytes > 0 {
-                let (since, deadline) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE));
-                self.holders.push(Holder { client, bytes, since, deadline });
+            if bytes + client.account.granted_bytes.load(Relaxed) > 0 {
+                let (since, deadline, paced) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE, now));
+                let moved_bytes = client.account.moved_bytes.swap(0, Relaxed);
+                self.holders.push(Holder { client, bytes, moved_bytes, since, deadline, paced });
             }
         }
         self.holders.sort_unstable_by_key(|holder| (std::cmp::Reverse(holder.bytes), holder.client.id));
@@ -107,18 +153,26 @@ impl Eviction {
 impl Holder {
     /// Without a least rate, any progress is enough.
     fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
-        let account = &self.client.account;
-        let moved_bytes = account.moved_bytes.swap(0, Relaxed);
+        let (account, moved_bytes) = (&self.client.account, self.moved_bytes);
         if account.was_held_back.swap(false, Relaxed) {
             self.deadline = self.deadline.max(now + GRACE);
         }
-        if self.is_parked() || (account.is(Activity::Served) && !self.client.is_blocked()) {
+        if self.awaits_node() {
             (self.since, self.deadline) = (now, self.deadline.max(now + GRACE));
         } else if moved_bytes > 0 && now >= self.since + SETTLING {
             let earned =
                 bytes_per_second_min.map_or(PAUSE_MAX, |rate| Duration::from_millis(moved_bytes * 1000 / rate));
             self.deadline = (self.deadline.max(now) + earned).min(now + PAUSE_MAX);
         }
+    }
+
+    fn note_pace(&mut self, now: Instant) {
+        let earned = Duration::from_millis(self.moved_bytes * 1000 / BYTES_PER_SECOND_MIN);
+        self.paced = if self.awaits_node() { now } else { now.min(self.paced + earned) };
+    }
+
+    fn awaits_node(&self) -> bool {
+        self.is_parked() || (self.client.account.is(Activity::Served) && !self.client.is_blocked())
     }
 
     fn is_parked(&self) -> bool {
@@ -132,7 +186,7 @@ impl Holder {
     }
 
     fn evict(&self, shared: &Shared) {
-        tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients");
+        tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients or the memory limit");
         shared.stats.evicted_clients.fetch_add(1, Relaxed);
         shared.stats.node.evicted_clients.increment(1);
         self.client.send(Signal::Kill);

@@ -3,13 +3,14 @@
 //! § Only one large reply of a node grows at a time. Two that each held half of the budget would wait for each other.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use crate::protocol::ReplyMeter;
 use crate::raft;
 use crate::server::state::budget::account::{Buffer, CROWDED_INTERVAL};
+use crate::server::state::budget::room::PATIENCE;
 use crate::server::state::clients::Client;
 
 /// A reply is large above the budget divided by this.
@@ -18,17 +19,21 @@ const LARGE_PART: usize = 8;
 const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// After this long it goes on in any case, because it holds one of the threads that compute replies.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Enough for stalled clients to be closed, and for free pages to be returned.
+const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// One reply. Its bytes count until this is dropped.
 #[derive(Debug)]
 pub struct Meter {
     client: Arc<Client>,
     has_turn: AtomicBool,
+    /// How often it has waited for other clients, in all its steps.
+    rest_count: AtomicU32,
 }
 
 impl Meter {
     pub fn new(client: Arc<Client>) -> Self {
-        Self { client, has_turn: AtomicBool::new(false) }
+        Self { client, has_turn: AtomicBool::new(false), rest_count: AtomicU32::new(0) }
     }
 
     /// Whether the reply may grow to `bytes` now.
@@ -48,19 +53,36 @@ impl Meter {
 }
 
 impl ReplyMeter for Meter {
-    fn add(&self, bytes: usize) {
-        let (account, mut waited) = (&self.client.account, Duration::ZERO);
+    fn add(&self, bytes: usize) -> bool {
+        let (account, mut waited) = (&self.client.account, CROWDED_INTERVAL * self.rest_count.load(Relaxed));
         let total = account.bytes_in(Buffer::Building) + bytes;
-        while total > self.bytes_max() / LARGE_PART && !self.may_grow(total, waited) && waited < WAIT_MAX {
+        while total > account.budget().bytes_max() / LARGE_PART && !self.may_grow(total, waited) && waited < WAIT_MAX {
             account.budget().is_contended.store(true, Relaxed);
+            raft::rest(CROWDED_INTERVAL);
+            self.rest_count.fetch_add(1, Relaxed);
+            waited += CROWDED_INTERVAL;
+        }
+        let (room, mut waited) = (&account.budget().room, Duration::ZERO);
+        while bytes > room.spare_bytes() || !room.replies.add(bytes) {
+            // Writes would wait behind a reply that takes the working room by itself.
+            if waited >= PATIENCE || (total as u64 > room.ledger.working_bytes() / 2 && waited >= LARGE_WAIT_MAX) {
+                return false;
+            }
+            room.ledger.note_awaited();
+            room.is_awaited.store(true, Relaxed);
             raft::rest(CROWDED_INTERVAL);
             waited += CROWDED_INTERVAL;
         }
         account.add(Buffer::Building, bytes);
+        true
+    }
+
+    fn capacity_for(&self, bytes: usize) -> usize {
+        self.client.account.budget().room.replies.capacity_for(bytes)
     }
 
     fn bytes_max(&self) -> usize {
-        self.client.account.budget().bytes_max()
+        self.client.account.budget().configured_bytes()
     }
 }
 

@@ -4,6 +4,10 @@
 //! `eviction` then closes the clients that hold the most without making progress. `meter` counts a computed reply
 //! while it is built.
 //!
+//! `room` lowers the limit to what the node's ledger has free. Large requests (`requests`) and large replies also ask
+//! the ledger itself, from which no client is exempt. A `lane` orders waiting requests. `responses` bounds what is
+//! queued for other nodes.
+//!
 //! A client's unfinished request, queued transaction and watched keys count once they reach 128 KiB together. Replies
 //! that a leader holds for another node's client count on both nodes. A large stored value is copied only as the client
 //! reads, and counts once however many clients are reading it. At the limit, a client with more than 64 KiB of unread
@@ -15,8 +19,14 @@
 
 mod account;
 mod eviction;
+mod lane;
 mod meter;
+mod requests;
+mod responses;
+mod room;
 
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
-pub(crate) use eviction::Eviction;
+pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
+pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestGrant};
+pub(crate) use room::Use;

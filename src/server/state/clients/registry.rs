@@ -129,7 +129,7 @@ impl Clients {
             memory: ClientMemory::default(),
             account,
             watched_keys: WatchedKeys::default(),
-            mailbox: Mailbox::new(self.budget.mailbox_bytes.clone()),
+            mailbox: Mailbox::within(self.budget.clone()),
             subscriptions: Default::default(),
             listens: AtomicU8::new(0),
             created_ms: now,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::command::{ChannelKind, SubscriptionKind, glob_matches};
 use crate::server::state::subscriptions::{MATCH_STEPS_MAX, Name};
+use crate::task;
 
 /// More names than this are freed on another thread.
 const FREED_IN_PLACE_NAMES_MAX: usize = 10_000;
@@ -64,11 +65,9 @@ impl Counts {
 
 impl Drop for Counts {
     fn drop(&mut self) {
-        if self.by_name.iter().map(BTreeMap::len).sum::<usize>() > FREED_IN_PLACE_NAMES_MAX
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
+        if self.by_name.iter().map(BTreeMap::len).sum::<usize>() > FREED_IN_PLACE_NAMES_MAX {
             let names = std::mem::take(&mut self.by_name);
-            runtime.spawn_blocking(move || drop(names));
+            task::drop_elsewhere(names);
         }
     }
 }

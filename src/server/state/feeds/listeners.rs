@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 use crate::command::SubscriptionKind;
+use crate::group::Observation;
 use crate::keyspace::Change;
 use crate::metrics::PubsubMetrics;
-use crate::raft::Observation;
 use crate::replication::Replication;
 use crate::server::state::clients::{Client, ClientFilter};
 use crate::server::state::feeds::counts::Counts;
@@ -29,7 +30,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 pub struct RemoteListeners {
     replication: Arc<Replication>,
     /// By origin.
-    feeds: RwLock<BTreeMap<NodeId, Feed>>,
+    feeds: RwLock<SortedMap<NodeId, Feed>>,
     /// Whether some origin has such clients. Written under the lock of `feeds`, and read without.
     has_subscribers: AtomicBool,
     has_trackers: AtomicBool,
@@ -214,7 +215,7 @@ impl RemoteListeners {
         *count
     }
 
-    fn sum_up(&self, feeds: &BTreeMap<NodeId, Feed>) {
+    fn sum_up(&self, feeds: &SortedMap<NodeId, Feed>) {
         self.has_subscribers.store(feeds.values().any(|feed| !feed.counts.is_empty()), Ordering::Release);
         self.has_trackers.store(feeds.values().any(|feed| feed.interests.tracking), Ordering::Release);
         self.has_monitors.store(feeds.values().any(|feed| feed.interests.monitors), Ordering::Release);

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::NodeId;
+use crate::collections::SortedMap;
 use crate::server::state::clients::Client;
 use crate::server::state::feeds::listeners::FeedMark;
 use crate::server::state::feeds::records::FeedItem;
@@ -24,7 +25,7 @@ pub struct Relay {
     drawn: AtomicU64,
     pub echoed: watch::Sender<u64>,
     /// By peer, while the feed is open and keeps up.
-    pub progress: watch::Sender<BTreeMap<NodeId, FeedProgress>>,
+    pub progress: watch::Sender<SortedMap<NodeId, FeedProgress>>,
     /// The other nodes' clients that have been found as targets of REDIRECT, and their nodes.
     pub targets: Mutex<BTreeMap<u64, NodeId>>,
     /// Connections that are about to turn tracking on.
@@ -45,7 +46,7 @@ pub struct FeedProgress {
 pub struct Outbox {
     pub for_all: Vec<u8>,
     /// `None` if there were too many.
-    pub redirected: BTreeMap<NodeId, Option<Vec<u8>>>,
+    pub redirected: SortedMap<NodeId, Option<Vec<u8>>>,
 }
 
 /// While this lives, the peers are told that this node has tracking clients.
@@ -125,7 +126,7 @@ impl Shared {
     ///
     /// § If the leader does not report to this node's tracker, the client drops all keys after its replies.
     pub async fn catch_up(&self, leader: NodeId, mark: FeedMark, client: &Client) {
-        let is_behind = |all: &BTreeMap<NodeId, FeedProgress>| {
+        let is_behind = |all: &SortedMap<NodeId, FeedProgress>| {
             all.get(&leader).is_some_and(|known| known.mark.feed == mark.feed && known.mark.number < mark.number)
         };
         let progress = &self.relay.progress;

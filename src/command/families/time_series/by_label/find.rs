@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::request::{LabelQuery, Wanted};
 use crate::command::errors::{LabelError, WireError};
 use crate::keyspace::types::time_series::{Sample, TimeSeries};
-use crate::keyspace::{Bucket, Entry, Keyspace, Lookup, Time};
+use crate::keyspace::{Bucket, Entry, Keyspace, Lookup, ReadBuckets, Time};
 use crate::slot::{Slot, SlotSet};
 
 /// The limit on the memory of one group's part.
@@ -120,7 +120,35 @@ impl LabelQuery {
                 next = resume;
             }
         }
+        let is_latest = match &self.wanted {
+            Wanted::Key => false,
+            Wanted::Last { is_latest } => *is_latest,
+            Wanted::Range(range, _) => range.is_latest,
+        };
+        for matched in matches.iter_mut().filter(|matched| is_latest && matched.series.source().is_some()) {
+            scope.check_time()?;
+            let key = matched.key.clone();
+            let read =
+                scope.keyspace.read_linked(&key, scope.database, |all| self.add_latest(matched, all, scope.time));
+            part.needs_stamp |= matches!(read, Some(Err(Due)));
+            let Some(Ok(())) = read else { return Ok(None) };
+        }
         Ok(Some(matches))
+    }
+
+    /// § The destination is read again beside its source, or a bucket that was closed meanwhile would be in neither.
+    fn add_latest(&self, matched: &mut Matched, buckets: &ReadBuckets<'_>, time: Time) -> Result<(), Due> {
+        let key = &matched.key[..];
+        if let Some(series) = live_series(buckets.of(key), key, time)?
+            && self.filter.matches(series.labels())
+            && let Some(source) = series.source().filter(|source| TimeSeries::can_link(key, source))
+            && buckets.has_bucket_of(source)
+        {
+            let open = live_series(buckets.of(source), source, time)?.and_then(|source| source.latest_for(key));
+            matched.latest = open.filter(|open| series.last().is_none_or(|last| last.time_ms < open.time_ms));
+            matched.series = series.clone();
+        }
+        Ok(())
     }
 
     fn examine(&self, entry: Entry<'_>, bucket: &Bucket, time: Time) -> Result<Option<Matched>, Due> {
@@ -130,18 +158,10 @@ impl LabelQuery {
         if entry.expire_at().is_some() && live_series(bucket, entry.key(), time)?.is_none() {
             return Ok(None);
         }
-        let is_latest = match &self.wanted {
-            Wanted::Key => return Ok(Some(Matched { key: entry.shared_key(), series, latest: None })),
-            Wanted::Last { is_latest } => *is_latest,
-            Wanted::Range(range, _) => range.is_latest,
-        };
-        entry.note_read(time);
-        // The keys of a rule share a key slot, and therefore this bucket.
-        let source = series.source().filter(|source| is_latest && TimeSeries::can_link(entry.key(), source));
-        let source = source.map(|key| live_series(bucket, key, time)).transpose()?;
-        let open = source.flatten().and_then(|source| source.latest_for(entry.key()));
-        let latest = open.filter(|open| series.last().is_none_or(|last| last.time_ms < open.time_ms));
-        Ok(Some(Matched { key: entry.shared_key(), series, latest }))
+        if !matches!(self.wanted, Wanted::Key) {
+            entry.note_read(time);
+        }
+        Ok(Some(Matched { key: entry.shared_key(), series, latest: None }))
     }
 
     /// `None` if the series belongs to no group of GROUPBY.

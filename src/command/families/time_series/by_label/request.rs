@@ -77,7 +77,7 @@ impl LabelQuery {
         let mut is_latest = false;
         let shown = parse_options(&mut args, WireError::WrongArity("ts.mget"), |keyword, _| {
             is_latest |= keyword == b"latest";
-            Ok(keyword == b"latest")
+            Ok(())
         })?;
         Ok(Self { filter: Filter::parse(args)?, shown, wanted: Wanted::Last { is_latest } })
     }
@@ -106,11 +106,11 @@ impl LabelQuery {
     }
 }
 
-/// Reads the options up to and including FILTER. `parse_other` says whether it knows a keyword.
+/// Reads the options up to and including FILTER. `parse_other` gets the words that do not concern labels.
 fn parse_options<'a>(
     args: &mut Argv<'a>,
     no_filter: WireError,
-    mut parse_other: impl FnMut(&[u8], &mut Argv<'a>) -> Result<bool, WireError>,
+    mut parse_other: impl FnMut(&[u8], &mut Argv<'a>) -> Result<(), WireError>,
 ) -> Result<Shown, WireError> {
     let (mut has_all, mut names) = (false, Vec::new());
     while let Some(keyword) = args.keyword() {
@@ -119,10 +119,9 @@ fn parse_options<'a>(
             b"filter" => return Ok(if has_all { Shown::All } else { Shown::Named(names) }),
             b"withlabels" => has_all = true,
             b"selected_labels" => names = parse_selected(args)?,
-            other if parse_other(other, args)? => (),
-            _ if !args.clone().any(|word| word.eq_ignore_ascii_case(b"filter")) => break,
+            b"groupby" if !args.clone().any(|word| word.eq_ignore_ascii_case(b"filter")) => break,
             b"groupby" => return Err(LabelError::GroupsBeforeFilter.into()),
-            _ => return Err(WireError::Syntax),
+            other => parse_other(other, args)?,
         }
     }
     Err(no_filter)

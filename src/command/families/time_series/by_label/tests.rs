@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LabelPart, LabelQuery, LabelScope};
 use crate::clock::Timestamp;
+use crate::collections::SortedMap;
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::LabelCommand;
@@ -18,7 +19,7 @@ const NOW: Timestamp = Timestamp(1000);
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const VALUES: [&str; 3] = ["x", "y", "z=1"];
 
-type Labels = BTreeMap<&'static str, &'static str>;
+type Labels = SortedMap<&'static str, &'static str>;
 
 /// One owned bucket, for the keys with the tag `{t}`.
 struct Store {
@@ -177,7 +178,7 @@ fn malformed_and_oversized_queries_are_refused() {
     for (words, expected) in [
         ("FILTER a= b!= c!=x".to_owned(), "at least one matcher"),
         ("WITHLABELS a=x".to_owned(), "missing FILTER"),
-        ("NONSENSE FILTER a=x".to_owned(), "syntax error"),
+        ("EXCLUDEEMPTY FILTER a=x".to_owned(), "syntax error"),
         ("FILTER GROUPBY a REDUCE sum".to_owned(), "missing labels"),
         ("FILTER a=x GROUPBY a REDUCE twa".to_owned(), "Invalid reducer"),
         ("FILTER a=x GROUPBY a REDUCE sum more".to_owned(), "wrong number of arguments"),

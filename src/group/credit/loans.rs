@@ -1,0 +1,83 @@
+//! The memory that a follower keeps free for its leaders' large writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::cluster::{GroupId, NodeId};
+use crate::ledger::{Grant, Ledger, Part};
+
+/// A loan ends when its leader has not named it for this long.
+const AGE_MAX: Duration = Duration::from_secs(3);
+
+/// What the leader of one group asks of its followers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Application {
+    pub applied_index: u64,
+    /// The number and size of the loan; 0 bytes if it needs none.
+    pub(super) number: u64,
+    pub(super) bytes: u64,
+    /// What a waiting write needs free.
+    pub(super) wanted_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Loans(Vec<Lent>);
+
+#[derive(Debug)]
+struct Lent {
+    borrower: (NodeId, GroupId),
+    number: u64,
+    grant: Grant,
+    named: Instant,
+    /// § The leader applies a write first, so the loan lasts until this replica has applied as far.
+    ends_at_index: Option<u64>,
+}
+
+impl Loans {
+    /// Returns whether the loan is granted.
+    pub fn hear(&mut self, borrower: (NodeId, GroupId), application: Application, ledger: &Arc<Ledger>) -> bool {
+        let Application { applied_index, number, bytes, wanted_bytes } = application;
+        for earlier in self.0.iter_mut().filter(|lent| lent.borrower == borrower && lent.number != number) {
+            earlier.ends_at_index.get_or_insert(applied_index);
+            earlier.grant.evict_for(0);
+        }
+        let known = self.0.extract_if(.., |lent| (lent.borrower, lent.number) == (borrower, number)).next();
+        let mut grant = known.map_or_else(|| Grant::new(ledger, Part::Writes), |lent| lent.grant);
+        grant.evict_for(wanted_bytes);
+        let is_granted = grant.try_resize(bytes);
+        if bytes > 0 || wanted_bytes > 0 {
+            self.0.push(Lent { borrower, number, grant, named: Instant::now(), ends_at_index: None });
+        }
+        is_granted
+    }
+
+    pub fn end_due(&mut self, applied_index: &dyn Fn(GroupId) -> u64) {
+        self.0.retain(|Lent { borrower: (_, group), named, ends_at_index, .. }| {
+            named.elapsed() < AGE_MAX && ends_at_index.is_none_or(|index| applied_index(*group) < index)
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_is_lent_to_one_leader_until_its_write_is_applied_here_or_the_leader_is_gone() {
+        let (ledger, mut loans) = (Arc::new(Ledger::new(1 << 30, None)), Loans::default());
+        let [first, second] = [1, 2].map(|number| (NodeId([number; 20]), GroupId(number.into())));
+        let large = Application { number: 1, bytes: 600 << 20, ..Application::default() };
+        assert!(loans.hear(first, large, &ledger) && loans.hear(first, large, &ledger));
+        loans.hear(first, Application { applied_index: 8, ..Application::default() }, &ledger);
+        for (applied_index, is_free) in [(7, false), (8, true)] {
+            loans.end_due(&|_| applied_index);
+            assert_eq!(loans.hear(second, large, &ledger), is_free);
+        }
+        tokio::time::advance(AGE_MAX).await;
+        loans.end_due(&|_| 0);
+        assert!(loans.hear(first, large, &ledger));
+    }
+}

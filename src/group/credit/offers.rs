@@ -1,0 +1,245 @@
+//! What this node's leaders have been offered by their followers, and what they ask for. Hot path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::cluster::{GroupId, NodeId};
+use crate::collections::SortedMap;
+use crate::group::credit::loans::Application;
+use crate::group::credit::room::{Room, Spare};
+use crate::ledger::{Grant, signed};
+
+/// A peer is silent when a report has had no answer for this long.
+const SILENCE: Duration = Duration::from_millis(300);
+const OFFER_AGE_MAX: Duration = Duration::from_secs(3);
+/// An offer is renewed when this part of it is spent.
+const RENEWED_PART: i64 = 8;
+/// § A peer that has made no offer yet may be far smaller than this node. Anything larger than this asks it first.
+const UNOFFERED_CREDIT_BYTES_MAX: i64 = 32 << 20;
+
+/// A node's answer to a leader's report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Offer {
+    pub spare: Spare,
+    /// That leader's groups in which the node has caught up, each with whether its loan is granted.
+    pub groups: Vec<(GroupId, bool)>,
+}
+
+/// This node's counters at one moment. An offer is reduced by what they have risen since it was asked for.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tally {
+    /// Rises with each change of an application.
+    number: u64,
+    /// A full cache does not grow, but what it writes may take new pages all the same.
+    spent_bytes: u64,
+    data_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Credit(Mutex<Books>);
+
+#[derive(Debug, Default)]
+struct Books {
+    tally: Tally,
+    applications: SortedMap<GroupId, Application>,
+    /// The other nodes that hold each local group.
+    holders: SortedMap<GroupId, Vec<NodeId>>,
+    peers: SortedMap<NodeId, Peer>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    unanswered_since: Option<Instant>,
+    /// As of the report that was last answered.
+    tally: Tally,
+    offer: Option<(Instant, Offer)>,
+}
+
+/// Ends when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Loan {
+    credit: Arc<Credit>,
+    group: GroupId,
+    number: u64,
+    asked: Instant,
+    _local: Grant,
+}
+
+impl Credit {
+    /// The group's room, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
+    pub fn room(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Room, bool) {
+        let (mut books, mut room, mut is_due) = (self.0.lock(), Room::local(own), false);
+        books.tally.data_bytes = data_bytes;
+        let (holders, now) = (books.holders.get(&group), Instant::now());
+        let mut is_complete = holders.is_some();
+        for peer in holders.into_iter().flatten().map(|holder| books.peers.get(holder)) {
+            let Some((peer, (mut spare, _))) = peer.and_then(|peer| Some((peer, peer.offer_for(group, now)?))) else {
+                is_complete = false;
+                continue;
+            };
+            let (grown_bytes, used_bytes) = peer.tally.until(books.tally);
+            is_due |= used_bytes > spare.free_bytes / RENEWED_PART;
+            spare.free_bytes = spare.free_bytes.saturating_sub(used_bytes);
+            spare.growth_bytes = spare.growth_bytes.saturating_sub(grown_bytes);
+            room = room.with_peer(if peer.is_silent(now) { spare.silent() } else { spare });
+        }
+        if !is_complete {
+            room.credit_bytes = room.credit_bytes.min(UNOFFERED_CREDIT_BYTES_MAX);
+        }
+        (room, is_due)
+    }
+
+    pub fn spend(&self, bytes: u64) {
+        let spent_bytes = &mut self.0.lock().tally.spent_bytes;
+        *spent_bytes = spent_bytes.wrapping_add(bytes);
+    }
+
+    /// Asks the group's followers for `bytes`, with the next report. `local` is this node's part of the loan.
+    pub fn borrow(self: &Arc<Self>, group: GroupId, bytes: u64, local: Grant) -> Loan {
+        let mut books = self.0.lock();
+        books.tally.number += 1;
+        let number = books.tally.number;
+        let application = books.applications.entry(group).or_default();
+        (application.number, application.bytes) = (number, bytes);
+        Loan { credit: self.clone(), group, number, asked: Instant::now(), _local: local }
+    }
+
+    /// Has the group's followers make room for a waiting write; 0 withdraws that.
+    pub fn want(&self, group: GroupId, bytes: u64) {
+        let mut books = self.0.lock();
+        books.tally.number += 1;
+        books.applications.entry(group).or_default().wanted_bytes = bytes;
+    }
+
+    /// Begins a round of reports. § Call it before [`Self::application`], so that no answer counts for a later loan.
+    pub fn begin_reports(&self, holders: SortedMap<GroupId, Vec<NodeId>>, data_bytes: u64) -> Tally {
+        let mut books = self.0.lock();
+        books.peers.retain(|peer, _| holders.values().any(|holders| holders.contains(peer)));
+        books.applications.retain(|group, _| holders.contains_key(group));
+        (books.holders, books.tally.data_bytes) = (holders, data_bytes);
+        books.tally
+    }
+
+    pub fn application(&self, group: GroupId, applied_index: u64) -> Application {
+        Application { applied_index, ..self.0.lock().applications.get(&group).copied().unwrap_or_default() }
+    }
+
+    /// Whether the peer has yet to hear of a changed application.
+    pub fn has_news_for(&self, peer: NodeId) -> bool {
+        let books = self.0.lock();
+        books.peers.get(&peer).is_some_and(|peer| peer.tally.number < books.tally.number)
+    }
+
+    pub fn note_sent(&self, peer: NodeId) {
+        self.0.lock().peers.entry(peer).or_default().unanswered_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Takes the answer to the report of `tally`. A peer that is not connected, or of an older release, makes no offer.
+    pub fn hear(&self, peer: NodeId, tally: Tally, offer: Option<Offer>) {
+        let offer = offer.map(|offer| (Instant::now(), offer));
+        self.0.lock().peers.insert(peer, Peer { unanswered_since: None, tally, offer });
+    }
+}
+
+impl Tally {
+    /// How much the data has grown, which may be negative, and how much free memory that and the writes may have used.
+    fn until(self, later: Self) -> (i64, i64) {
+        let grown_bytes = signed(later.data_bytes) - signed(self.data_bytes);
+        (grown_bytes, grown_bytes.max(signed(later.spent_bytes.wrapping_sub(self.spent_bytes))))
+    }
+}
+
+impl Peer {
+    fn offer_for(&self, group: GroupId, now: Instant) -> Option<(Spare, bool)> {
+        let (_, offer) = self.offer.as_ref().filter(|(heard, _)| now < *heard + OFFER_AGE_MAX)?;
+        offer.groups.iter().find(|(held, _)| *held == group).map(|(_, is_granted)| (offer.spare, *is_granted))
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        self.unanswered_since.is_some_and(|since| now >= since + SILENCE)
+    }
+}
+
+impl Loan {
+    /// `None` until each follower has answered or is silent.
+    pub fn is_granted(&self) -> Option<bool> {
+        let (books, now) = (self.credit.0.lock(), Instant::now());
+        let late = (now >= self.asked + SILENCE).then_some(true);
+        let Some(holders) = books.holders.get(&self.group) else { return late };
+        let answer_of = |holder| match books.peers.get(holder) {
+            Some(peer) if peer.tally.number >= self.number => {
+                Some(peer.offer_for(self.group, now).is_none_or(|(_, is_granted)| is_granted))
+            }
+            Some(peer) if peer.is_silent(now) => Some(true),
+            Some(_) | None => late,
+        };
+        holders.iter().try_fold(true, |all, holder| Some(answer_of(holder)? && all))
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        let mut books = self.credit.0.lock();
+        books.tally.number += 1;
+        if let Some(application) = books.applications.get_mut(&self.group).filter(|own| own.number == self.number) {
+            (application.number, application.bytes) = (0, 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Peak;
+    use crate::ledger::{Ledger, Part};
+
+    const MB: u64 = 1 << 20;
+    const PEER: NodeId = NodeId([7; 20]);
+    const GROUP: GroupId = GroupId(1);
+
+    /// A cache with a limit of 1 GiB.
+    fn spare(free_mb: u64) -> Spare {
+        let (ledger, data_bytes) = (Ledger::new(1024 * MB, None), (992 - free_mb) * MB);
+        ledger.note_size(data_bytes, 0);
+        Spare::new(&ledger.balance(), data_bytes, 1)
+    }
+
+    fn answer(credit: &Credit, free_mb: u64, groups: &[(GroupId, bool)]) {
+        let tally = credit.begin_reports([(GROUP, vec![PEER])].into(), 0);
+        credit.hear(PEER, tally, Some(Offer { spare: spare(free_mb), groups: groups.to_vec() }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_withholds_credit_only_while_it_keeps_up_and_answers() {
+        let credit = Credit::default();
+        let room = || credit.room(GROUP, spare(500), 0).0;
+        assert_eq!(room().credit_bytes(), 32 * MB, "before the first offer");
+        answer(&credit, 100, &[(GROUP, true)]);
+        assert_eq!(room().credit_bytes(), 50 * MB);
+        credit.spend(100 * MB);
+        assert!(!room().fits(Peak::default()) && room().for_freeing().fits(Peak::default()));
+        credit.note_sent(PEER);
+        tokio::time::advance(SILENCE).await;
+        assert_eq!(room().free_bytes(), 500 * MB);
+        answer(&credit, 0, &[]);
+        assert_eq!(room().free_bytes(), 500 * MB);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loan_needs_an_answer_to_a_later_report() {
+        let credit = Arc::new(Credit::default());
+        answer(&credit, 100, &[(GROUP, true)]);
+        let loan = credit.borrow(GROUP, 80 * MB, Grant::new(&Arc::default(), Part::Writes));
+        assert_eq!(loan.is_granted(), None);
+        for is_granted in [false, true] {
+            answer(&credit, 100, &[(GROUP, is_granted)]);
+            assert_eq!(loan.is_granted(), Some(is_granted));
+        }
+        drop(loan);
+        assert!(credit.has_news_for(PEER) && credit.application(GROUP, 0) == Application::default());
+    }
+}

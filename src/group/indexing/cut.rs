@@ -1,0 +1,267 @@
+//! Takes cuts. A cut has what the indexes need in order to show the keyspace as it is between two entries: clones of
+//! the dirty and due records, and some records of stale buckets.
+//!
+//! A stale bucket loses its documents at once, and gets them back over the following cuts. A new index starts with all
+//! buckets stale, so backfills, restarts and slot moves are one mechanism. A cut runs on the group's worker, and only
+//! clones records. Its size is bounded by the limits here and by that of the dirty keys.
+//!
+//! A document that gets no memory is *deferred*: it leaves the index, and its bucket is stale from that document on.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::clock::Timestamp;
+use crate::collections::{CollectTree, SortedMap};
+use crate::group::indexing::content::Ledger;
+use crate::group::indexing::indexes::Shortfall;
+use crate::keyspace::{KeptRecord, Keyspace, TakenMarks};
+use crate::search::Definition;
+use crate::slot::{KeySlot, Slot, SlotSet};
+
+/// The due keys that one cut takes for each index.
+const DUE_KEYS_MAX: usize = 2048;
+/// The backfills of one cut look at this many keys, and take this many documents and bytes.
+const BACKFILL_LOOKS_MAX: usize = 16 << 10;
+const BACKFILL_DOCUMENTS_MAX: usize = 1024;
+const BACKFILL_BYTES_MAX: u64 = 2 << 20;
+
+/// Names one definition for good: ids are never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct IndexId(pub u64);
+
+pub(crate) type Definitions = SortedMap<IndexId, Arc<Definition>>;
+
+/// What the memory limit allows the backfills of one cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Room {
+    /// Documents of about this size.
+    Bytes(u64),
+    /// The same for this index, and nothing for the others.
+    Only(IndexId, u64),
+    Awaited,
+}
+
+#[derive(Debug)]
+pub(crate) struct Cut {
+    pub(super) stamp: Timestamp,
+    /// The size of the keyspace.
+    pub data_bytes: u64,
+    /// There is work left for another cut, even if nothing changes.
+    pub has_more: bool,
+    /// A backfill has a document to add, and none was allowed to.
+    pub is_starved: bool,
+    /// One for each index that exists from this cut on, in the order of their ids.
+    pub(super) parts: Vec<IndexCut>,
+}
+
+#[derive(Debug)]
+pub(super) struct IndexCut {
+    pub id: IndexId,
+    pub definition: Arc<Definition>,
+    pub ledger: Arc<Ledger>,
+    /// The buckets that lose their documents before anything else is done, in ascending order.
+    pub cleared: Vec<KeySlot>,
+    pub removed: Vec<Bytes>,
+    pub records: Vec<KeptRecord>,
+    pub extent: Extent,
+}
+
+/// How much of the keyspace an index shows after a cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Extent {
+    pub mark_count: u64,
+    pub owned: SlotSet,
+    /// The slots that have a stale bucket. All of them are owned.
+    pub stale: SlotSet,
+    pub stale_bucket_count: usize,
+    /// While a new index is being built: how many keys its backfill has passed, and how many there are.
+    pub progress: Option<(u64, u64)>,
+}
+
+/// What the indexer remembers from one cut to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Cutter {
+    indexes: SortedMap<IndexId, Tracked>,
+}
+
+#[derive(Debug)]
+struct Tracked {
+    definition: Arc<Definition>,
+    ledger: Arc<Ledger>,
+    stale: BTreeSet<KeySlot>,
+    /// The stale buckets that have documents, and the hash at which the backfill of each goes on.
+    begun: SortedMap<KeySlot, u32>,
+    /// The keys that the first backfill has passed; `None` once that is complete.
+    passed_count: Option<u64>,
+    /// The next cut starts the index anew.
+    is_dropped: bool,
+}
+
+/// What one index's backfill may still do in this cut.
+#[derive(Debug, Clone, Copy)]
+struct Quota {
+    looks: usize,
+    documents: usize,
+    bytes: u64,
+}
+
+impl Cutter {
+    pub fn is_idle(&self) -> bool {
+        self.indexes.is_empty()
+    }
+
+    pub fn unfinished(&self) -> impl Iterator<Item = IndexId> {
+        self.indexes.iter().filter(|(_, tracked)| !tracked.stale.is_empty()).map(|(id, _)| *id)
+    }
+
+    /// § Must be called for each shortfall of a cut before the next cut is taken.
+    pub fn defer(&mut self, shortfall: &Shortfall) {
+        let tracked = self.indexes.get_mut(&shortfall.id).expect("the index was in the last cut");
+        for address in &shortfall.deferred {
+            // A stale bucket that is not begun starts at its first record anyway.
+            if tracked.stale.insert(address.key_slot) || tracked.begun.contains_key(&address.key_slot) {
+                let from = tracked.begun.entry(address.key_slot).or_insert(address.hash);
+                *from = address.hash.min(*from);
+            }
+        }
+        tracked.passed_count = tracked.passed_count.map(|count| count.saturating_sub(shortfall.deferred.len() as u64));
+        tracked.is_dropped = shortfall.is_dropped;
+    }
+
+    /// Takes a cut for exactly the indexes of `definitions`. § No op may be applied during the call, and every cut must
+    /// enter the indexes before the next is taken. A cut without definitions may follow a discarded cut.
+    pub fn take(&mut self, keyspace: &Keyspace, definitions: &Definitions, stamp: Timestamp, room: Room) -> Cut {
+        let owned: SlotSet = Slot::all().filter(|slot| keyspace.owns(*slot)).collect();
+        if !self.indexes.keys().eq(definitions.keys()) || self.indexes.values().any(|tracked| tracked.is_dropped) {
+            self.define(keyspace, definitions, &owned);
+        }
+        let marks = keyspace.take_marks();
+        let sharers = self.indexes.values().filter(|tracked| !tracked.stale.is_empty()).count().max(1);
+        let (looks, documents) = (BACKFILL_LOOKS_MAX.div_ceil(sharers), BACKFILL_DOCUMENTS_MAX.div_ceil(sharers));
+        let mut cut =
+            Cut { stamp, data_bytes: keyspace.bytes(), has_more: false, is_starved: false, parts: Vec::new() };
+        for (id, tracked) in &mut self.indexes {
+            let bytes = match room {
+                Room::Bytes(bytes) => bytes.min(BACKFILL_BYTES_MAX).div_ceil(sharers as u64),
+                Room::Only(chosen, bytes) if chosen == *id => bytes.min(BACKFILL_BYTES_MAX),
+                Room::Only(..) | Room::Awaited => 0,
+            };
+            let cleared = tracked.turn_stale(&marks, &owned);
+            let (removed, mut records) = tracked.read_dirty(keyspace, &marks);
+            cut.has_more |= tracked.read_due(keyspace, stamp, &mut records);
+            let has_room = tracked.backfill(keyspace, Quota { looks, documents, bytes }, &mut records) || bytes > 0;
+            cut.has_more |= has_room && !tracked.stale.is_empty();
+            cut.is_starved |= !has_room && room == Room::Awaited;
+            let extent = Extent {
+                mark_count: marks.count,
+                owned,
+                stale: tracked.stale.iter().map(|key_slot| key_slot.slot()).collect(),
+                stale_bucket_count: tracked.stale.len(),
+                progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
+            };
+            let (definition, ledger) = (tracked.definition.clone(), tracked.ledger.clone());
+            cut.parts.push(IndexCut { id: *id, definition, ledger, cleared, removed, records, extent });
+        }
+        cut
+    }
+
+    fn define(&mut self, keyspace: &Keyspace, definitions: &Definitions, owned: &SlotSet) {
+        self.indexes.retain(|id, tracked| definitions.contains_key(id) && !tracked.is_dropped);
+        for (id, definition) in definitions {
+            self.indexes.entry(*id).or_insert_with(|| Tracked {
+                definition: definition.clone(),
+                ledger: Arc::new(Ledger::new(definition, keyspace.member_hasher())),
+                stale: owned.iter().flat_map(Slot::key_slots).collect_tree(),
+                begun: SortedMap::new(),
+                is_dropped: false,
+                passed_count: Some(0),
+            });
+        }
+        keyspace.set_indexed_prefixes(definitions.values().flat_map(|one| one.prefixes.clone()).collect());
+    }
+}
+
+impl Tracked {
+    /// Returns the buckets that may have documents and lose them. A bucket that is not owned needs no backfill.
+    fn turn_stale(&mut self, marks: &TakenMarks, owned: &SlotSet) -> Vec<KeySlot> {
+        self.begun.retain(|key_slot, _| !marks.stale.contains(key_slot));
+        for key_slot in &marks.stale {
+            if owned.contains(key_slot.slot()) {
+                self.stale.insert(*key_slot);
+            } else {
+                self.stale.remove(key_slot);
+            }
+        }
+        marks.stale.iter().copied().collect()
+    }
+
+    /// Returns the dirty keys that are no documents now, and the records of the others. Keys in a stale bucket are left
+    /// to its backfill, § unless that has begun and may have passed them.
+    fn read_dirty(&self, keyspace: &Keyspace, marks: &TakenMarks) -> (Vec<Bytes>, Vec<KeptRecord>) {
+        let (mut removed, mut records) = (Vec::new(), Vec::new());
+        for (key, key_slot) in marks.dirty.iter().filter(|(key, _)| self.definition.covers(key)) {
+            if !self.stale.contains(key_slot) || self.begun.contains_key(key_slot) {
+                match keyspace.keep(*key_slot, key, self.ledger.reader.value_type()) {
+                    Some(record) => records.push(record),
+                    None => removed.push(Bytes::copy_from_slice(key)),
+                }
+            }
+        }
+        (removed, records)
+    }
+
+    /// Adds the records of documents that are due at `stamp`, wholly or in part. True if there may be more.
+    ///
+    /// § A rising stamp hides keys and fields without changing a record, and so without a mark. A due key that is no
+    /// longer found here has been deleted, which has left a mark.
+    fn read_due(&self, keyspace: &Keyspace, stamp: Timestamp, records: &mut Vec<KeptRecord>) -> bool {
+        let due = self.ledger.due(stamp, DUE_KEYS_MAX);
+        for expiry in &due {
+            keyspace.walk_records(expiry.key_slot, expiry.hash, |record| {
+                let is_alike = record.hash() == expiry.hash;
+                if is_alike && self.definition.covers(record.key()) {
+                    records.extend(record.keep(self.ledger.reader.value_type()));
+                }
+                is_alike
+            });
+        }
+        due.len() == DUE_KEYS_MAX
+    }
+
+    /// Adds records of stale buckets. False if it has stopped at a document for which no bytes were left.
+    fn backfill(&mut self, keyspace: &Keyspace, mut left: Quota, records: &mut Vec<KeptRecord>) -> bool {
+        let (mut has_room, mut last_hash) = (true, None);
+        while let Some(&key_slot) = self.begun.keys().next().or(self.stale.first()) {
+            let from = self.begun.remove(&key_slot).unwrap_or(0);
+            let stopped = keyspace.walk_records(key_slot, from, |record| {
+                // Records with one hash are taken together, since the walk goes on by hash.
+                let may_stop = last_hash.replace(record.hash()) != Some(record.hash());
+                if may_stop && (left.looks == 0 || left.documents == 0) {
+                    return false;
+                }
+                left.looks = left.looks.saturating_sub(1);
+                let is_covered = self.definition.covers(record.key());
+                if let Some(kept) = is_covered.then(|| record.keep(self.ledger.reader.value_type())).flatten() {
+                    if may_stop && left.bytes == 0 {
+                        has_room = false;
+                        return false;
+                    }
+                    left.documents = left.documents.saturating_sub(1);
+                    left.bytes = left.bytes.saturating_sub(kept.memory_bytes() as u64);
+                    records.push(kept);
+                }
+                self.passed_count = self.passed_count.map(|count| count + 1);
+                true
+            });
+            if let Some(hash) = stopped {
+                self.begun.insert(key_slot, hash);
+                break;
+            }
+            self.stale.remove(&key_slot);
+        }
+        self.passed_count.take_if(|_| self.stale.is_empty());
+        has_room
+    }
+}

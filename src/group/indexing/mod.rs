@@ -1,0 +1,37 @@
+//! Keeps one replica's search indexes equal to its keys.
+//!
+//! § An index is a function of its definition and the keys. It is in no log, snapshot, move or digest, and apply never
+//! reads it. Apply only leaves marks (`keyspace/index_marks.rs`). Between two entries, the replica's indexer
+//! (`group/replica/indexer.rs`) turns the marks into a *cut*, which enters the indexes on another thread. A search
+//! (`group/replica/index_reads.rs`) waits for a cut that is recent enough.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `content` | the version of a key that an index keeps, and when those versions expire |
+//! | `cut` | taking cuts, with backfill and expiry |
+//! | `indexes` | the indexes behind their lock: entering cuts, upkeep and reading |
+//! | `purse` | the grant from which a cut, a step of upkeep or a query pays |
+//! | `space` | whether a backfill goes on, waits or gives up |
+//! | `suspensions` | the indexes that do not fit on this node, and when they are tried again |
+//! | `shared` | what the indexer shares with the searches and the proposer |
+//! | `footprint` | the indexes' memory, as the memory limit counts it |
+
+mod content;
+mod cut;
+mod footprint;
+mod indexes;
+mod purse;
+mod shared;
+mod space;
+mod suspensions;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use content::KeyContent;
+pub(crate) use cut::{Cut, Cutter, Definitions, IndexId, Room};
+pub(crate) use footprint::{Footprint, Sizes};
+pub(crate) use indexes::{Lack, Need, Shortfall, Upkept};
+pub(crate) use purse::Purse;
+pub(crate) use shared::{Indexing, backlog_bytes_max};
+pub(crate) use space::{Evictable, Space, Verdict, Wait};
+pub(crate) use suspensions::{Obstacle, Phase, Suspensions};

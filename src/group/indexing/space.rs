@@ -1,0 +1,194 @@
+//! Decides whether a replica's backfills go on, wait for memory, or give up. Pure.
+//!
+//! § Only a lasting shortage suspends an index. That is judged by the node's capacity, which ignores gaps and grants.
+//! While only the free memory is short, a backfill waits.
+//!
+//! § A backfill may exceed the limits at which writes stop. So a full cache evicts for it, and a node that was full
+//! before a restart can build its indexes again.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::group::indexing::shared::step_bytes;
+use crate::ledger::{Balance, Part, signed};
+
+/// A backfill may exceed `maxmemory` by this part plus these bytes.
+const EXCESS_PART: u64 = 32;
+const EXCESS_BYTES: u64 = 16 << 20;
+/// One cut's documents are at most this part of the free memory, because their entries can be far larger.
+const STEP_PART: u64 = 64;
+/// The backlog is at most this part of the memory that is left.
+const BACKLOG_PART: u64 = 32;
+/// A cache evicts at most this part of its capacity for one document.
+const DOCUMENT_PART: u64 = 4;
+/// Free memory that has not come back for this long never will, unless a transfer holds it.
+const PASSING_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// A node's memory at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Space {
+    pub balance: Balance,
+    /// The data and indexes, without the room that is kept for backfills.
+    pub used_bytes: u64,
+    /// The limit on `used_bytes`; 0 is none.
+    pub limit_bytes: u64,
+    pub evictable: Evictable,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Evictable {
+    Nothing,
+    Volatile,
+    All,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Documents of about this size may be added.
+    Go(u64),
+    /// Meanwhile a cache should keep this much free beside its data.
+    Wait(u64),
+    GiveUp,
+}
+
+/// The time since a replica's backfills last made progress.
+#[derive(Debug, Default)]
+pub(crate) struct Wait {
+    since: Option<Instant>,
+    /// During a lasting shortage: the least `used_bytes` so far, and when that was reached.
+    lowest: Option<(u64, Instant)>,
+}
+
+impl Space {
+    /// What indexes may still take for good.
+    pub fn room_bytes(&self) -> i64 {
+        let excess_bytes = signed(self.limit_bytes / EXCESS_PART + EXCESS_BYTES);
+        self.node_room_bytes().min(self.below_limit_bytes().saturating_add(excess_bytes))
+    }
+
+    /// What can be taken without causing an eviction or refusing a write.
+    pub fn spare_bytes(&self) -> u64 {
+        self.below_capacity_bytes().min(self.below_limit_bytes()).max(0).cast_unsigned()
+    }
+
+    /// Whether taking `bytes` and another step may cause an eviction or refuse a write.
+    pub fn is_nearly_full(&self, bytes: u64) -> bool {
+        self.spare_bytes() <= bytes + self.used_bytes / 16
+    }
+
+    /// Whether `bytes` more would clearly be too much.
+    pub fn is_outgrown_by(&self, bytes: u64) -> bool {
+        signed(bytes) > self.room_bytes().min(self.below_capacity_bytes() + signed(self.balance.working_bytes / 4))
+    }
+
+    /// Whether the indexes that are being built may come to compete for memory.
+    pub fn is_tight(&self) -> bool {
+        self.spare_bytes() / 2 < self.used_bytes
+    }
+
+    /// The data leaves no working room, as after the limit was lowered. Keys then come before whole indexes.
+    pub fn is_overfull(&self) -> bool {
+        self.below_capacity_bytes() < -signed(self.balance.working_bytes)
+    }
+
+    /// § Limits the dirty keys of a replica. Their old versions stay alive until the next cut, and their entries are
+    /// only estimated. A large backlog would take a node so far above its capacity that it could not index it again.
+    pub fn backlog_bytes_max(&self) -> u64 {
+        (self.below_capacity_bytes().max(0).cast_unsigned() + self.balance.working_bytes) / BACKLOG_PART
+    }
+
+    /// A backfill may take three quarters of the working room, or half of it in a cache, whose writes go on.
+    fn node_room_bytes(&self) -> i64 {
+        let quarters = if self.evictable == Evictable::All { 2 } else { 3 };
+        self.below_capacity_bytes() + signed(self.balance.working_bytes / 4 * quarters)
+    }
+
+    fn below_capacity_bytes(&self) -> i64 {
+        signed(self.balance.capacity_bytes) - signed(self.used_bytes)
+    }
+
+    fn below_limit_bytes(&self) -> i64 {
+        if self.limit_bytes == 0 { i64::MAX } else { signed(self.limit_bytes) - signed(self.used_bytes) }
+    }
+}
+
+impl Evictable {
+    /// How long a lasting shortage may go without an eviction.
+    fn patience(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Nothing => 1,
+            Self::Volatile => 3,
+            Self::All => 20,
+        })
+    }
+}
+
+impl Wait {
+    /// `needed_bytes` is what the next document takes at least, if it was refused before.
+    pub fn judge(&mut self, space: &Space, needed_bytes: u64, now: Instant) -> Verdict {
+        let Balance { free_bytes, working_bytes, capacity_bytes, part_bytes, .. } = space.balance;
+        // The document may take more, and each attempt should get much further than the last.
+        let wanted_bytes = (2 * needed_bytes).min(capacity_bytes / DOCUMENT_PART);
+        let is_too_large = space.node_room_bytes() < signed(needed_bytes);
+        let is_short = free_bytes < signed(needed_bytes + working_bytes / 8);
+        // § This far above the capacity, gaps that are too small for a defragmentation pass take the last free memory.
+        let is_stuck = is_short && space.below_capacity_bytes() < -signed(working_bytes / 2);
+        if is_too_large || is_stuck || space.room_bytes() < 0 {
+            let fell =
+                |(bytes, _): &mut (u64, Instant)| space.used_bytes < *bytes && space.evictable != Evictable::Nothing;
+            self.lowest.take_if(fell);
+            self.since = None;
+            let waited = now - self.lowest.get_or_insert((space.used_bytes, now)).1;
+            let is_hopeless = is_too_large && needed_bytes > wanted_bytes;
+            return if is_hopeless || waited >= space.evictable.patience() {
+                Verdict::GiveUp
+            } else {
+                Verdict::Wait(if is_too_large && space.evictable != Evictable::Nothing { wanted_bytes } else { 0 })
+            };
+        }
+        self.lowest = None;
+        self.since.take_if(|_| part_bytes[Part::Transfers as usize] > 0);
+        if now - *self.since.get_or_insert(now) >= PASSING_TIME_MAX {
+            Verdict::GiveUp
+        } else if is_short {
+            Verdict::Wait(0)
+        } else {
+            Verdict::Go(step_bytes(space.limit_bytes).min(free_bytes.cast_unsigned().div_ceil(STEP_PART)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    /// The verdict after `seconds` without progress, at a capacity of 200 MB.
+    fn verdict(evictable: Evictable, [used, free, transfers, needed, seconds]: [u64; 5]) -> Verdict {
+        let mut balance = Balance { capacity_bytes: 200 * MB, working_bytes: 40 * MB, ..Balance::default() };
+        (balance.free_bytes, balance.part_bytes[Part::Transfers as usize]) = (signed(free * MB), transfers * MB);
+        let space = Space { balance, used_bytes: used * MB, limit_bytes: 0, evictable };
+        let (mut wait, now) = (Wait::default(), Instant::now());
+        wait.judge(&space, needed * MB, now);
+        wait.judge(&space, needed * MB, now + Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn only_a_lasting_shortage_ends_a_backfill() {
+        for (case, evictable, figures, expected) in [
+            ("a full node restarts", Evictable::Nothing, [208, 32, 0, 0, 0], Verdict::Go(MB / 2)),
+            ("the index is too large", Evictable::Nothing, [231, 9, 0, 0, 1], Verdict::GiveUp),
+            ("small gaps take the rest", Evictable::Nothing, [228, 4, 0, 0, 1], Verdict::GiveUp),
+            ("a cache evicts", Evictable::All, [221, 19, 0, 0, 5], Verdict::Wait(0)),
+            ("it evicts for a document", Evictable::All, [200, 40, 0, 22, 5], Verdict::Wait(44 * MB)),
+            ("but not for a huge one", Evictable::All, [200, 40, 0, 60, 0], Verdict::GiveUp),
+            ("gaps", Evictable::Nothing, [150, 0, 0, 60, 30], Verdict::Wait(0)),
+            ("a long backup", Evictable::Nothing, [200, 0, 40, 1, 3600], Verdict::Wait(0)),
+            ("memory that never returns", Evictable::Nothing, [200, 0, 0, 1, 60], Verdict::GiveUp),
+        ] {
+            assert_eq!(verdict(evictable, figures), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The indexes that do not fit on this node, and when they are built again.
+//!
+//! § All replicas of a node suspend and resume an index together. A search needs every group, so the parts that fit
+//! would only take memory from the keys.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::collections::SortedMap;
+use crate::group::indexing::cut::IndexId;
+use crate::group::indexing::space::{Evictable, Space};
+use crate::keyspace::{Keyspace, ValueType};
+use crate::ledger::signed;
+use crate::slot::KeySlot;
+
+/// The rest after a suspension doubles with each failed attempt.
+const REST_MIN: Duration = Duration::from_secs(1);
+const REST_MAX: Duration = Duration::from_secs(32);
+/// An attempt without more room is less likely to succeed, and comes after this many rests.
+const RESTS_PER_PROBE: u32 = 8;
+/// An index that has lasted for this long starts with the shortest rest again.
+const RECOVERY_TIME: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, Default)]
+pub(crate) struct Suspensions(Mutex<SortedMap<IndexId, Suspension>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The index has no memory and no marks.
+    Resting,
+    /// It is built again, because there is more room than it had, or a cache can make room.
+    Resuming,
+    /// It is built again in spare memory only, because keys have gone and it may be smaller now.
+    Probing,
+}
+
+/// A document that was refused memory.
+#[derive(Debug)]
+pub(crate) struct Obstacle {
+    pub key: Bytes,
+    pub value_type: ValueType,
+    pub record_bytes: usize,
+    /// What indexing it takes at least.
+    pub needed_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Suspension {
+    phase: Phase,
+    since: Instant,
+    rest: Duration,
+    /// The index takes more than this on the node, without its obstacle.
+    bytes_min: u64,
+    /// The data of a replica has shrunk since.
+    may_be_smaller: bool,
+    /// Its replica holds it for as long as the document stands.
+    obstacle: Weak<Obstacle>,
+}
+
+impl Obstacle {
+    pub fn stands(&self, keyspace: &Keyspace) -> bool {
+        let record = keyspace.keep(KeySlot::of_key(&self.key), &self.key, self.value_type);
+        record.is_some_and(|record| record.memory_bytes() >= self.record_bytes - self.record_bytes / 8)
+    }
+}
+
+impl Suspensions {
+    pub fn suspend(&self, id: IndexId, obstacle: Option<&Arc<Obstacle>>, space: &Space, now: Instant) {
+        let mut all = self.0.lock();
+        let rest = match all.get(&id) {
+            Some(last) if last.phase == Phase::Resting => return,
+            Some(last) if now - last.since < RECOVERY_TIME => REST_MAX.min(2 * last.rest),
+            Some(_) | None => REST_MIN,
+        };
+        // § An attempt may stop short of the room. Its size alone would make the next attempt look promising.
+        let is_probe = all.get(&id).is_some_and(|last| last.phase == Phase::Probing);
+        let is_full = obstacle.is_none() && space.is_nearly_full(0);
+        let bytes_min = if is_probe || is_full { space.room_bytes().max(0).cast_unsigned() } else { 0 };
+        let obstacle = obstacle.map(Arc::downgrade).unwrap_or_default();
+        all.insert(
+            id,
+            Suspension { phase: Phase::Resting, since: now, rest, bytes_min, may_be_smaller: false, obstacle },
+        );
+    }
+
+    /// A replica frees its part of the index.
+    pub fn note_freed(&self, id: IndexId, bytes: u64) {
+        if let Some(suspension) = self.0.lock().get_mut(&id) {
+            suspension.bytes_min += bytes;
+        }
+    }
+
+    pub fn note_shrinking(&self) {
+        self.0.lock().values_mut().for_each(|suspension| suspension.may_be_smaller = true);
+    }
+
+    pub fn forget(&self, id: IndexId) {
+        self.0.lock().remove(&id);
+    }
+
+    /// Ends the rests that are over. An index keeps its last phase after it has become whole.
+    pub fn phases(&self, space: &Space, now: Instant) -> SortedMap<IndexId, Phase> {
+        let mut all = self.0.lock();
+        for one in all.values_mut().filter(|one| one.phase == Phase::Resting && now >= one.since + one.rest) {
+            // § A cache would evict for each attempt, and fail at the same document again.
+            let is_clear = one.obstacle.strong_count() == 0;
+            // A refused document has shown only a part of its size.
+            let margin_bytes = one.bytes_min / 16 + one.obstacle.upgrade().map_or(0, |one| one.needed_bytes / 4 * 5);
+            if space.room_bytes() > signed(one.bytes_min + margin_bytes)
+                || (is_clear && space.evictable == Evictable::All)
+            {
+                one.phase = Phase::Resuming;
+            } else if is_clear && one.may_be_smaller && now >= one.since + RESTS_PER_PROBE * one.rest {
+                one.phase = Phase::Probing;
+            }
+        }
+        all.iter().map(|(id, one)| (*id, one.phase)).collect()
+    }
+}

@@ -1,0 +1,443 @@
+//! Whatever changes or replaces the data, an index that admits a search equals a scan of the keyspace.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::indexes::Indexes;
+use super::*;
+use crate::clock::Timestamp;
+use crate::cluster::LATEST_LEVEL;
+use crate::command::op::{self, EntryFacts};
+use crate::command::{OpRuns, Target, key_slots_of, table};
+use crate::keyspace::types::hash::Hash;
+use crate::keyspace::types::json::Document;
+use crate::keyspace::{
+    DIRTY_KEYS_MAX, DefragmentCursor, Delta, Dice, Encoded, Entry, HashSecret, Keyspace, Lookup, Position, Relocation,
+    Scratch, SlotState, Time, Value, ValueType,
+};
+use crate::ledger::Ledger;
+use crate::protocol::{OwnedArgs, Reply};
+use crate::search::{Allowance, Budget, Definition, Index, Request};
+use crate::slot::{KeySlot, Slot, SlotSet};
+
+const HASHES: IndexId = IndexId(1);
+const DOCUMENTS: IndexId = IndexId(2);
+const SCHEMAS: [(IndexId, &str); 3] = [
+    (HASHES, "hashes PREFIX 2 h: h:{a} SCHEMA t TAG n NUMERIC"),
+    (DOCUMENTS, "documents ON JSON PREFIX 2 h: j: SCHEMA $.t AS t TAG"),
+    (IndexId(3), "all SCHEMA t TAG"),
+];
+const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
+const AMPLE: Room = Room::Bytes(u64::MAX);
+
+/// Keys with their fields.
+type Found = BTreeMap<Bytes, Vec<(Bytes, Bytes)>>;
+
+struct Replica {
+    keyspace: Keyspace,
+    index: u64,
+    stamp: Timestamp,
+    definitions: Definitions,
+    cutter: Cutter,
+    indexes: Indexes,
+}
+
+fn words(text: &str) -> Vec<&[u8]> {
+    text.split(' ').map(str::as_bytes).collect()
+}
+
+fn key_slots() -> [KeySlot; 3] {
+    TAGS.map(|tag| KeySlot::of_key(tag.as_bytes()))
+}
+
+/// Applies the requests, each in its database, as one entry.
+fn apply(keyspace: &Keyspace, index: u64, stamp: Timestamp, requests: &[(u8, String)]) {
+    let mut batch = BytesMut::new();
+    for (database, request) in requests {
+        let request = OwnedArgs::from_words(&words(request));
+        let row = table::resolve(&request.args()).expect("the command exists");
+        let key_slots = key_slots_of(row, &request.args()).expect("it has keys");
+        let target = Target { row, key_slot: key_slots[0], is_joint: key_slots.len() > 1 };
+        let planned = op::encode(&mut batch, target.code().expect("it is a write"), target.key_slot, |op| {
+            op.set_database(*database);
+            target.plan(&request.args(), stamp, op)
+        });
+        planned.expect("the request is valid");
+    }
+    let (mut ops, mut runs, mut position) = (batch.freeze(), OpRuns::default(), Position { index, op: 0 });
+    runs.allow_until(u32::MAX);
+    while let Some(op) = op::decode(&mut ops).expect("the batch is sound") {
+        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level: LATEST_LEVEL }, Reply::discard());
+        if !runs.apply(&op, &ops, position, entry, keyspace, &mut reply) {
+            let _ = op::apply(&op, position, stamp, keyspace, &mut reply);
+        }
+        position.op += 1;
+    }
+}
+
+impl Replica {
+    fn new() -> Self {
+        let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+        key_slots().iter().for_each(|key_slot| keyspace.set_state(key_slot.slot(), SlotState::Owned));
+        let (cutter, indexes) = Default::default();
+        Self { keyspace, index: 0, stamp: Timestamp(1000), definitions: Definitions::new(), cutter, indexes }
+    }
+
+    fn with_index(id: IndexId) -> Self {
+        let mut replica = Self::new();
+        replica.toggle(id);
+        replica.catch_up(AMPLE);
+        replica
+    }
+
+    fn toggle(&mut self, id: IndexId) {
+        if self.definitions.remove(&id).is_none() {
+            let schema = BTreeMap::from(SCHEMAS)[&id];
+            self.definitions.insert(id, Arc::new(Definition::parse(&words(schema)).expect("the schema is valid")));
+        }
+    }
+
+    fn next_position(&mut self) -> Position {
+        self.index += 1;
+        Position { index: self.index, op: 0 }
+    }
+
+    fn write(&mut self, requests: impl IntoIterator<Item = impl Into<String>>) {
+        let requests: Vec<_> = requests.into_iter().map(|request| (0, request.into())).collect();
+        let index = self.next_position().index;
+        apply(&self.keyspace, index, self.stamp, &requests);
+    }
+
+    fn cut(&mut self, room: Room) -> bool {
+        self.cut_with(room, &Purse::new(&Arc::default()))
+    }
+
+    /// Takes a cut on a node that has only `bytes` left.
+    fn cut_within(&mut self, bytes: usize) {
+        let memory = Purse::new(&Arc::new(Ledger::new(1, None)));
+        memory.spend(crate::ledger::ASKED_BYTES_MIN as usize - bytes).expect("so much needs no grant");
+        self.cut_with(AMPLE, &memory);
+    }
+
+    fn cut_with(&mut self, room: Room, memory: &Purse) -> bool {
+        let cut = self.cutter.take(&self.keyspace, &self.definitions, self.stamp, room);
+        let has_more = cut.has_more;
+        if self.indexes.is_changed_by(&cut) {
+            let shortfalls = self.indexes.enter(cut, memory, memory.spent_bytes() + 500);
+            shortfalls.iter().for_each(|shortfall| self.cutter.defer(shortfall));
+        }
+        has_more
+    }
+
+    fn catch_up(&mut self, room: Room) {
+        while self.cut(room) {}
+    }
+
+    fn need(&self) -> Need {
+        Need { mark_count: self.keyspace.mark_count(), clock: self.stamp, slots: SlotSet::ALL }
+    }
+
+    fn lack(&self, id: IndexId) -> Option<Lack> {
+        self.indexes.lack(&[id], &self.need())
+    }
+
+    /// `None` if a search that begins now would have to wait.
+    fn search(&self, id: IndexId, query: &str) -> Option<(SlotSet, Found)> {
+        let request = format!("{query} LIMIT 0 100000 DIALECT 2");
+        let request = Request::parse(&self.definitions[&id], &words(&request)).expect("the query is valid");
+        let search = |indexes: &[&Index<KeyContent>], slots: &SlotSet| {
+            let part = indexes[0]
+                .search(&request, slots, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+                .expect("it has no limit");
+            assert_eq!(part.total, part.rows.len() as u64);
+            part.rows.into_iter().map(|row| (row.key, row.fields)).collect()
+        };
+        self.indexes.read(&[id], &self.need(), search).ok()
+    }
+
+    fn scan(&self, id: IndexId) -> Found {
+        let fields_of = |entry: Entry<'_>| match (entry.value_type(), id == DOCUMENTS) {
+            (ValueType::Json, true) => {
+                Some(vec![("$".into(), Document::from(entry.collection()?).root().to_text().into())])
+            }
+            (ValueType::Hash, false) => {
+                let hash = Hash::from(entry.collection()?);
+                let live = hash.iter().filter(|field| !field.is_due(self.stamp));
+                let fields: Vec<(Bytes, Bytes)> =
+                    live.map(|field| (field.name.to_vec().into(), field.value.to_vec().into())).collect();
+                (id != HASHES || !fields.contains(&("n".into(), "unfit".into()))).then_some(fields)
+            }
+            (_, _) => None,
+        };
+        let keys = key_slots().into_iter().flat_map(|key_slot| self.keyspace.list_slot(key_slot, usize::MAX));
+        let found = keys.filter(|key| self.definitions[&id].covers(key)).filter_map(|key| {
+            let fields = self.keyspace.read_owned(KeySlot::of_key(&key), 0, |bucket| {
+                match bucket.peek(&key, Time::new(self.stamp, self.stamp)) {
+                    Lookup::Hit(entry) => fields_of(entry),
+                    Lookup::Miss | Lookup::Due => None,
+                }
+            });
+            Some((key, fields??))
+        });
+        found.collect()
+    }
+
+    /// Compares the index with the keys, unless a search would have to wait. Returns how many documents were compared.
+    fn compare(&self, id: IndexId, context: &str) -> Option<usize> {
+        let ((slots, found), mut scanned) = (self.search(id, "*")?, self.scan(id));
+        assert_eq!(slots, Slot::all().filter(|slot| self.keyspace.owns(*slot)).collect(), "{context}");
+        assert_eq!(found, scanned, "{context}");
+        assert_eq!(self.indexes.status(id)?.stats.documents, found.len() as u64, "{context}");
+        let is_red = |(name, value): &(Bytes, Bytes)| {
+            (name == "t" && value == "red") || (name == "$" && value.starts_with(br#"{"t":"red""#))
+        };
+        scanned.retain(|_, fields| fields.iter().any(is_red));
+        assert_eq!(self.search(id, "@t:{red}")?.1, scanned, "{context}");
+        Some(found.len())
+    }
+
+    /// As the leader runs a transaction: evaluated on a scratch keyspace, and then applied.
+    fn evaluate(&mut self, requests: &[(u8, String)]) {
+        let mut scratch = Scratch::new(&self.keyspace);
+        scratch.begin_entry(u64::MAX);
+        let mut keys = requests.iter().flat_map(|(_, request)| words(request)).filter(|word| word.contains(&b':'));
+        if keys.all(|key| key.starts_with(b"{") || scratch.load(&self.keyspace, key).is_ok()) {
+            let mark_count = self.keyspace.mark_count();
+            apply(scratch.keyspace(), u64::MAX, self.stamp, requests);
+            assert_eq!(self.keyspace.mark_count(), mark_count, "the scratch keyspace marks nothing");
+            let index = self.next_position().index;
+            apply(&self.keyspace, index, self.stamp, requests);
+        }
+    }
+
+    /// Takes a step of a slot's move: it freezes, comes back, or is replaced by data that is staged page by page.
+    fn move_slot(&mut self, key_slot: KeySlot, dice: &mut Dice) {
+        let slot = key_slot.slot();
+        if self.keyspace.owns(slot) {
+            return self.keyspace.set_state(slot, SlotState::Absent);
+        }
+        if dice.below(2) == 0 {
+            let (mut delta, mut is_done) = (Delta::new(None, self.keyspace.export(key_slot)), false);
+            let position = self.next_position();
+            self.keyspace.clear_slot(slot, position);
+            while !is_done {
+                self.cut(AMPLE);
+                let (mut page, position) = (Vec::new(), self.next_position());
+                is_done = delta.encode_into(&mut page, 4096) == Encoded::All;
+                self.keyspace.stage(slot, position, &page).expect("the page is sound");
+            }
+        }
+        self.keyspace.set_state(slot, SlotState::Owned);
+    }
+
+    fn snapshot(&self) -> Vec<Vec<u8>> {
+        let mut pieces = Vec::new();
+        for mut export in key_slots().map(|key_slot| self.keyspace.export(key_slot)) {
+            let mut piece = Vec::new();
+            while export.encode_into(&mut piece) {
+                pieces.push(std::mem::take(&mut piece));
+            }
+        }
+        pieces
+    }
+
+    fn load(&self, pieces: &[Vec<u8>]) {
+        self.keyspace.clear_for_import();
+        pieces.iter().for_each(|piece| self.keyspace.import(piece).expect("the piece is sound"));
+        key_slots().iter().for_each(|key_slot| self.keyspace.set_state(key_slot.slot(), SlotState::Owned));
+    }
+
+    fn change_at_random(&mut self, dice: &mut Dice, snapshot: &mut Vec<Vec<u8>>) {
+        let (key_slot, position) = (key_slots()[dice.below(3)], self.next_position());
+        let absent = key_slots().into_iter().find(|key_slot| !self.keyspace.owns(key_slot.slot()));
+        match dice.below(200) {
+            0 => self.keyspace.flush(key_slot, position),
+            1 => self.keyspace.flush_database(key_slot, dice.below(2) as u8, position),
+            2..4 => drop(self.keyspace.apply(key_slot, position, |bucket| bucket.swap_databases([1, 0]))),
+            4..6 => self.move_slot(key_slot, dice),
+            6..26 => absent.into_iter().for_each(|key_slot| self.move_slot(key_slot, dice)),
+            26 => self.load(&std::mem::replace(snapshot, self.snapshot())),
+            27 => {
+                let (mut cursor, mut relocation) = (DefragmentCursor::default(), Relocation::default());
+                while self.keyspace.defragment(&mut cursor, &mut relocation) {}
+            }
+            28..31 => {
+                self.toggle(SCHEMAS[dice.below(3)].0);
+                self.cut(Room::Bytes(1));
+            }
+            31..33 => self.keyspace.set_expiry_suspended(!self.keyspace.is_expiry_suspended()),
+            33..55 => self.stamp.0 += dice.below(8) as i64,
+            55..85 => self.evaluate(&draw_requests(dice)),
+            _ => apply(&self.keyspace, position.index, self.stamp, &draw_requests(dice)),
+        }
+    }
+}
+
+fn draw_requests(dice: &mut Dice) -> Vec<(u8, String)> {
+    let mut draw_key = || format!("{}:{}{}", ["h", "h", "j", "x"][dice.below(4)], TAGS[dice.below(3)], dice.below(4));
+    let (key, other, database) = (draw_key(), draw_key(), u8::from(dice.below(10) == 0));
+    let draw = |_| {
+        let (tag, ms, field) = (["red", "blue"][dice.below(2)], 1 + dice.below(30), ["t", "n"][dice.below(2)]);
+        let padding = "p".repeat([1, 1, 300, 5000][dice.below(4)]);
+        let request = match dice.below(24) {
+            0..6 => format!("HSET {key} t {tag}"),
+            6..8 => format!("HSET {key} n {ms} padding {padding}"),
+            8 => format!("HSET {key} n unfit"),
+            9 => format!("HDEL {key} {field}"),
+            10..13 => format!("HPEXPIRE {key} {ms} FIELDS 1 {field}"),
+            13 => format!("PEXPIRE {key} {ms}"),
+            14 => format!("PERSIST {key}"),
+            15..18 => format!(r#"JSON.SET {key} $ {{"t":"{tag}","padding":"{padding}"}}"#),
+            18 => format!(r#"JSON.SET {key} $.t "{tag}""#),
+            19 => format!("RENAME {key} {other}"),
+            20 if key != other => format!("COPY {key} {other} REPLACE"),
+            21 => format!("MOVE {key} {}", 1 - database),
+            22 => format!("DEL {other}"),
+            _ => format!("SET {other} string PX {ms}"),
+        };
+        (database, request)
+    };
+    let requests: Vec<_> = (0..4).map(draw).collect();
+    requests[dice.below(4)..].to_vec()
+}
+
+#[test]
+fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
+    let seed_count = if std::env::var_os("KVORUM_TEST_LONG").is_some() { 100 } else { 3 };
+    for seed in 0..seed_count {
+        let (mut replica, mut dice, mut snapshot, mut compared) = (Replica::new(), Dice::new(seed), Vec::new(), 0);
+        SCHEMAS.iter().for_each(|(id, _)| replica.toggle(*id));
+        for step in 0..1500 {
+            replica.change_at_random(&mut dice, &mut snapshot);
+            let (context, kind) = (format!("seed {seed}, step {step}"), dice.below(8));
+            match kind {
+                0 => replica.catch_up(AMPLE),
+                1..4 => drop(replica.cut([Room::Bytes(1), Room::Bytes(500), Room::Awaited][kind - 1])),
+                4 => replica.cut_within(dice.below(3000)),
+                _ => (),
+            }
+            for id in replica.definitions.keys() {
+                let count = replica.compare(*id, &context);
+                assert!(count.is_some() || kind != 0, "{context}: a search waits for {:?}", replica.lack(*id));
+                compared += count.unwrap_or(0);
+            }
+        }
+        assert!(compared > 1000, "seed {seed} compared only {compared} documents");
+    }
+}
+
+#[test]
+fn a_key_that_is_due_by_the_clock_alone_needs_a_stamp() {
+    let mut replica = Replica::with_index(HASHES);
+    replica.write(["HSET h:{a} t red", "PEXPIRE h:{a} 10"]);
+    assert_eq!(replica.lack(HASHES), Some(Lack::Cut));
+    replica.catch_up(AMPLE);
+    let (at, marks) = (Timestamp(1010), replica.keyspace.mark_count());
+    let lack_at = |replica: &Replica, clock| replica.indexes.lack(&[HASHES], &Need { clock, ..replica.need() });
+    assert_eq!([Timestamp(1009), at].map(|clock| lack_at(&replica, clock)), [None, Some(Lack::Stamp(at))]);
+    replica.stamp = at;
+    assert_eq!(replica.lack(HASHES), Some(Lack::Stamp(at)), "the stamp has risen without a mark");
+    replica.catch_up(AMPLE);
+    assert_eq!((replica.compare(HASHES, "expired"), replica.keyspace.mark_count()), (Some(0), marks));
+}
+
+#[test]
+fn a_backfill_without_room_pauses_and_goes_on_later() {
+    let mut replica = Replica::new();
+    replica.write(["HSET h:{a} t red", "HSET h:{b} t red"]);
+    [HASHES, DOCUMENTS].into_iter().for_each(|id| replica.toggle(id));
+    for room in [Room::Awaited, Room::Only(DOCUMENTS, 1)] {
+        replica.catch_up(room);
+        assert_eq!(
+            [HASHES, DOCUMENTS].map(|id| replica.lack(id)),
+            [Some(Lack::Backfill), None],
+            "no documents need no room"
+        );
+    }
+    replica.catch_up(Room::Bytes(1));
+    assert_eq!(replica.compare(HASHES, "resumed"), Some(2));
+}
+
+#[test]
+fn a_backfill_tells_how_much_room_it_still_needs() {
+    let mut replica = Replica::new();
+    replica.write((0..4000).map(|number| format!("HSET h:{{a}}{number} t red n {number}")));
+    replica.toggle(HASHES);
+    replica.cut(AMPLE);
+    let expected = replica.indexes.bytes() + replica.indexes.bytes_to_come(|_| true);
+    replica.catch_up(AMPLE);
+    let bytes = replica.indexes.bytes();
+    assert!((bytes * 3 / 4..bytes * 2).contains(&expected), "{expected} bytes were expected of {bytes}");
+    assert_eq!(replica.indexes.bytes_to_come(|_| true), 0);
+}
+
+#[test]
+fn too_many_dirty_keys_make_their_bucket_stale() {
+    let mut replica = Replica::with_index(HASHES);
+    let position = replica.next_position();
+    let _ = replica.keyspace.apply(key_slots()[0], position, |bucket| {
+        for number in 0..DIRTY_KEYS_MAX {
+            bucket.insert(format!("h:{{a}}{number}").as_bytes(), Value::Slice(b"v"), None);
+        }
+    });
+    replica.write(["HSET h:{a} t red", "HSET h:{b} t red"]);
+    assert_eq!(replica.keyspace.index_backlog().key_count, DIRTY_KEYS_MAX);
+    assert!(replica.cut(AMPLE), "one cut does not look at so many keys");
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.compare(HASHES, "overflowed"), Some(2));
+}
+
+#[test]
+fn only_owned_keys_of_database_0_with_a_prefix_are_marked() {
+    let mut replica = Replica::with_index(HASHES);
+    apply(&replica.keyspace, 1, replica.stamp, &[(1, "HSET h:{a} t red".into()), (0, "HSET i:{a} t red".into())]);
+    replica.index = 1;
+    assert_eq!(replica.keyspace.mark_count(), 0);
+    replica.write(["HSET h:{a} t red"]);
+    replica.keyspace.read(key_slots()[0], |bucket| {
+        let Lookup::Hit(entry) = bucket.peek(b"h:{a}", Time::new(replica.stamp, replica.stamp)) else { panic!() };
+        Entry::detach(&[entry]).clear();
+    });
+    assert_eq!(replica.keyspace.mark_count(), 1, "a detached bucket marks nothing");
+    replica.toggle(HASHES);
+    replica.catch_up(AMPLE);
+    replica.write(["HSET h:{a} t blue"]);
+    assert_eq!((replica.keyspace.mark_count(), replica.indexes.bytes()), (1, 0), "the last index was dropped");
+}
+
+#[test]
+fn json_values_are_shown_as_redis_shows_them() {
+    let mut replica = Replica::with_index(DOCUMENTS);
+    replica.write([r#"JSON.SET j:{a} $ {"t":["red","x"],"s":"a\"b","b":true,"n":1.5,"z":null}"#]);
+    replica.catch_up(AMPLE);
+    let (_, found) = replica.search(DOCUMENTS, "@t:{x} RETURN 7 t $.s $.b $.n $.z $.none s").expect("it has caught up");
+    let shown = [("t", r#"["red","x"]"#), ("$.s", "a\"b"), ("$.b", "1"), ("$.n", "1.5")];
+    assert_eq!(found[&b"j:{a}"[..]], shown.map(|(name, value)| (Bytes::from(name), Bytes::from(value))));
+}
+
+#[test]
+fn a_document_without_memory_leaves_nothing_behind_and_comes_back() {
+    let mut replica = Replica::with_index(HASHES);
+    let empty_bytes = replica.indexes.bytes();
+    replica.write(["HSET h:{a} t blue n 1"]);
+    replica.catch_up(AMPLE);
+    replica.write([format!("HSET h:{{a}} n 2 t {}", ["red"; 2000].join(","))]);
+    replica.cut_within(10_000);
+    assert_eq!((replica.lack(HASHES), replica.indexes.bytes()), (Some(Lack::Backfill), empty_bytes));
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.search(HASHES, "@t:{red}").expect("it has caught up").1.len(), 1);
+}
+
+#[test]
+fn an_index_that_has_no_memory_for_a_removal_is_built_anew() {
+    let mut replica = Replica::with_index(HASHES);
+    replica.write([format!("HSET h:{{a}} t {}", "X".repeat(1 << 20)), "HSET h:{b} t red".to_owned()]);
+    replica.catch_up(AMPLE);
+    replica.write(["DEL h:{a}"]);
+    replica.cut_within(0);
+    assert_eq!((replica.lack(HASHES), replica.indexes.bytes()), (Some(Lack::Cut), 0));
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.compare(HASHES, "rebuilt"), Some(1));
+}

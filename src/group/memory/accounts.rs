@@ -1,0 +1,471 @@
+//! The memory use of this node and of its peers, and the clock that access marks are counted in.
+//!
+//! Nothing here is replicated or exact. A wrong figure makes a leader evict too much or too little for a moment, and
+//! never makes replicas differ.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use crate::cluster::{GroupId, NodeId};
+use crate::collections::SortedMap;
+use crate::command::OpCode;
+use crate::config::{ConfigTable, EvictionPolicy};
+use crate::group::credit::{Application, Credit, Loans, Offer, Room, Spare};
+use crate::group::indexing::Suspensions;
+use crate::group::memory::shares::{self, Demand, GroupUse, NodeUse};
+use crate::group::state_machine::{CatchUp, GroupState};
+use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
+use crate::ledger::{Balance, Ledger};
+use crate::platform::MemoryGauge;
+
+/// A peer that has not reported for this long is left out, since it is down or cut off.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
+/// After `maxmemory` has changed here, peers may still report the old one for this long.
+const LIMIT_SETTLING: Duration = Duration::from_millis(300);
+/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced.
+const TICKS_PER_CAPACITY: u64 = 16;
+/// Stands in for the capacity of a small node without a limit.
+const CAPACITY_BYTES_MIN: u64 = 1 << 20;
+/// A write must leave `1 / SPARE_PART` of the limit free. Otherwise it would be evicted at once to restore the
+/// headroom.
+const SPARE_PART: u64 = 64;
+/// A cache's limit moves in steps of this part of the node's limit.
+const STEP_PART: u64 = 512;
+/// Waiting writes leave a cache this part of its capacity.
+const KEPT_PART: u64 = 16;
+/// A follower that is more entries than this behind its leader is lagging.
+const LAG_ENTRIES_MAX: u64 = 1024;
+
+/// What a node tells its peers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Report {
+    /// § Every node adopts the highest tick, so that marks stay comparable when they travel in snapshots, slot moves
+    /// and access hints.
+    pub tick: u64,
+    pub node: NodeUse,
+}
+
+/// One replica's share of its node's memory.
+#[derive(Debug)]
+pub struct Account {
+    pub state: Arc<GroupState>,
+    pub(in crate::group) leads: watch::Receiver<bool>,
+    /// The replica is replaying old entries, which do not advance the tick.
+    pub is_replaying: AtomicBool,
+    /// As of the last [`MemoryAccounts::room`]. Only then does a write have to look at the room before it is proposed.
+    pub(crate) is_nearly_full: AtomicBool,
+    /// See `GroupUse::wanted_bytes`.
+    wanted_bytes: AtomicU64,
+    pub coldness: Mutex<Option<f32>>,
+    /// Wakes the proposer of a led group when some node is under memory pressure.
+    pub pressed: Notify,
+}
+
+#[derive(Debug)]
+pub struct MemoryAccounts {
+    parameters: Arc<ConfigTable>,
+    level: Arc<AtomicU16>,
+    books: Mutex<Books>,
+    /// The limit under which the last refresh found no node exhausted; 0 if it found one.
+    calm_limit_bytes: AtomicU64,
+    /// The lowest `maxmemory` among the peers.
+    peer_limit_bytes: AtomicU64,
+    /// Notified when peers should hear of this node's memory use before the next periodic report.
+    pub report_due: Notify,
+    pub catch_up: Arc<CatchUp>,
+    pub(crate) is_limit_suspended: AtomicBool,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) credit: Arc<Credit>,
+    /// What a cache evicts down to by this node's capacity. 0 while no node is half full, which spares small caches the
+    /// bookkeeping, and 0 if nothing is evicted.
+    cache_bytes: AtomicU64,
+    pub(crate) suspensions: Suspensions,
+}
+
+#[derive(Debug, Default)]
+struct Books {
+    /// Each group's account, with its keyspace's turnover at the last refresh.
+    accounts: SortedMap<GroupId, (Arc<Account>, Turnover)>,
+    /// Each peer's last report, with its `maxmemory`.
+    peers: SortedMap<NodeId, (Instant, NodeUse, u64)>,
+    loans: Loans,
+    maxmemory_bytes: u64,
+    limit_changed: Option<Instant>,
+    tick: u64,
+    /// The turnover since the current tick began.
+    turnover: Turnover,
+}
+
+impl MemoryAccounts {
+    pub fn new(parameters: Arc<ConfigTable>, level: Arc<AtomicU16>) -> Self {
+        let (calm_limit_bytes, peer_limit_bytes) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+        let (books, report_due) = (Mutex::default(), Notify::new());
+        let is_limit_suspended = AtomicBool::new(false);
+        let catch_up = Arc::new(CatchUp::new(parameters.clone()));
+        let set_bytes = parameters.memory_limit_bytes();
+        let ledger = Arc::new(Ledger::new(set_bytes, parameters.knows_memory().then(|| MemoryGauge::new(set_bytes))));
+        Self {
+            ledger,
+            suspensions: Suspensions::default(),
+            parameters,
+            level,
+            books,
+            calm_limit_bytes,
+            peer_limit_bytes,
+            report_due,
+            catch_up,
+            is_limit_suspended,
+            credit: Arc::default(),
+            cache_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// What the group's nodes can take before they reach their own limits.
+    pub(crate) fn room(&self, group: GroupId) -> Room {
+        let books = self.books.lock();
+        let (spare, data_bytes) = self.weigh(&books);
+        if !self.ledger.is_limited() {
+            return Room::local(spare);
+        }
+        let (room, is_due) = self.credit.room(group, spare, data_bytes);
+        if let Some((account, _)) = books.accounts.get(&group) {
+            account.is_nearly_full.store(room.is_nearly_full(), Relaxed);
+        }
+        if is_due {
+            self.report_due.notify_one();
+        }
+        room
+    }
+
+    /// This node's answer to the leader of these groups.
+    pub(crate) fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
+        let (mut books, mut groups) = (self.books.lock(), Vec::new());
+        for (group, application) in applications {
+            if books.accounts.get(group).is_some_and(|(account, _)| account.keeps_up_with(application.applied_index)) {
+                groups.push((*group, books.loans.hear((leader, *group), *application, &self.ledger)));
+            }
+        }
+        books.end_loans();
+        Offer { spare: self.weigh(&books).0, groups }
+    }
+
+    /// Tells the ledger the size of the data, and follows its capacity. Returns what is spare, and that size.
+    fn weigh(&self, books: &Books) -> (Spare, u64) {
+        let (policy, mut data_bytes, mut unseen_bytes, mut evictable_bytes) = (self.policy(), 0, 0, 0);
+        let mut reserved_bytes = 0;
+        for (account, _) in books.accounts.values() {
+            let (state, bytes) = (&account.state, account.bytes());
+            data_bytes += bytes;
+            unseen_bytes += state.keyspace.shared_bytes_max();
+            reserved_bytes += state.index_footprint.reserved_bytes();
+            evictable_bytes += account.evictable_bytes(bytes, policy.filter(|_| !state.is_following()));
+        }
+        let moving_bytes = books.moving_bytes();
+        // § The room that is kept for backfills holds writes off, but in the ledger it would hide the overhead.
+        self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
+        let balance @ Balance { capacity_bytes, wanted_bytes, working_bytes, limit_bytes, .. } = self.ledger.balance();
+        let capacity_bytes = capacity_bytes.saturating_sub(moving_bytes);
+        let least_bytes = (data_bytes - evictable_bytes + capacity_bytes / KEPT_PART).min(capacity_bytes);
+        let cache_bytes =
+            capacity_bytes.saturating_sub(wanted_bytes.saturating_sub(working_bytes / 2)).max(least_bytes);
+        let is_half_full =
+            |(_, peer, _): &(_, NodeUse, _)| peer.limit_bytes > 0 && peer.used_bytes() > peer.limit_bytes / 2;
+        let applies = policy.is_some()
+            && self.ledger.is_limited()
+            && (data_bytes > cache_bytes / 2 || books.peers.values().any(is_half_full));
+        let step_bytes = (limit_bytes / STEP_PART).max(1);
+        self.cache_bytes.store(if applies { (cache_bytes / step_bytes).max(1) * step_bytes } else { 0 }, Relaxed);
+        (
+            Spare::new(
+                &Balance { data_bytes: data_bytes + moving_bytes, ..balance },
+                evictable_bytes,
+                books.accounts.len(),
+            ),
+            data_bytes,
+        )
+    }
+
+    /// False if the node is no cache, or is down to the part that waiting writes leave it.
+    pub(crate) fn can_evict_for_writes(&self) -> bool {
+        let (policy, books) = (self.policy(), self.books.lock());
+        let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
+        evictable.sum::<u64>() > self.ledger.balance().capacity_bytes / KEPT_PART
+    }
+
+    /// The limit on this node's data: `maxmemory`, or the capacity of a cache if that is less. 0 is none.
+    pub fn limit_bytes(&self) -> u64 {
+        match (self.maxmemory_bytes(), self.cache_bytes.load(Relaxed)) {
+            (bytes, 0) | (0, bytes) => bytes,
+            (maxmemory_bytes, cache_bytes) => maxmemory_bytes.min(cache_bytes),
+        }
+    }
+
+    pub(crate) fn maxmemory_bytes(&self) -> u64 {
+        if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
+    }
+
+    /// The data and indexes of this node's replicas.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
+    }
+
+    /// The part of [`Self::used_bytes`] that the policy may not evict.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        let (policy, books) = (self.policy(), self.books.lock());
+        let sizes = books.accounts.values().map(|(account, _)| (account, account.bytes()));
+        sizes.map(|(account, bytes)| bytes - account.evictable_bytes(bytes, policy)).sum()
+    }
+
+    /// The slots that are arriving or frozen. They take from the capacity, but not from `maxmemory`.
+    pub(crate) fn moving_bytes(&self) -> u64 {
+        self.books.lock().moving_bytes()
+    }
+
+    /// The part of [`Self::used_bytes`] that is only kept free for the search indexes that are being built.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.books.lock().accounts.values().map(|(account, _)| account.state.index_footprint.reserved_bytes()).sum()
+    }
+
+    /// Half of `maxmemory-clients`, because the reply of a transaction or script is copied once.
+    pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
+        Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
+
+    /// How victims are picked; `None` if nothing is evicted.
+    ///
+    /// § Below the feature level of the eviction ops every policy acts as `noeviction`. Nodes of the older release
+    /// would stop at the ops, and their groups would not give up their share.
+    pub fn policy(&self) -> Option<Policy> {
+        let tunables = self.parameters.tunables();
+        let (ranking, is_volatile) = match tunables.eviction_policy {
+            EvictionPolicy::Noeviction => return None,
+            EvictionPolicy::AllkeysLru => (Ranking::Lru, false),
+            EvictionPolicy::AllkeysLfu => (Ranking::Lfu, false),
+            EvictionPolicy::AllkeysRandom => (Ranking::Random, false),
+            EvictionPolicy::AllkeysWeighted => (Ranking::Weighted, false),
+            EvictionPolicy::VolatileLru => (Ranking::Lru, true),
+            EvictionPolicy::VolatileLfu => (Ranking::Lfu, true),
+            EvictionPolicy::VolatileRandom => (Ranking::Random, true),
+            EvictionPolicy::VolatileTtl => (Ranking::Ttl, true),
+            EvictionPolicy::VolatileWeighted => (Ranking::Weighted, true),
+        };
+        self.may_evict().then_some(Policy { ranking, is_volatile, samples: tunables.maxmemory_samples })
+    }
+
+    /// Whether the cluster's feature level allows eviction ops and reports.
+    pub fn may_evict(&self) -> bool {
+        self.level.load(Relaxed) >= OpCode::EVICT.level()
+    }
+
+    /// Whether the accounts must be refreshed after every applied entry.
+    pub fn is_active(&self) -> bool {
+        self.limit_bytes() > 0 || self.policy().is_some_and(|policy| policy.ranking == Ranking::Weighted)
+    }
+
+    pub fn open_account(&self, state: Arc<GroupState>, leads: watch::Receiver<bool>) -> Arc<Account> {
+        let is_replaying = AtomicBool::new(!state.has_replayed());
+        let (group, turnover) = (state.id, state.keyspace.turnover());
+        let (wanted_bytes, coldness, pressed) = (AtomicU64::new(0), Mutex::new(None), Notify::new());
+        let is_nearly_full = AtomicBool::new(false);
+        let account = Arc::new(Account { state, leads, is_replaying, is_nearly_full, wanted_bytes, coldness, pressed });
+        self.books.lock().accounts.insert(group, (account.clone(), turnover));
+        self.refresh();
+        account
+    }
+
+    pub(crate) fn replica_count(&self) -> usize {
+        self.books.lock().accounts.len()
+    }
+
+    pub fn close_account(&self, group: GroupId) {
+        self.books.lock().accounts.remove(&group);
+    }
+
+    /// Asks the other groups to make room for `bytes`; 0 withdraws the request.
+    pub fn want(&self, account: &Account, bytes: u64) {
+        if account.wanted_bytes.swap(bytes, Relaxed) != bytes {
+            self.refresh();
+            self.report_due.notify_one();
+        }
+    }
+
+    /// Advances the tick, passes the settings on to the keyspaces, and wakes the leaders that may have to evict.
+    pub fn refresh(&self) {
+        let policy = self.policy();
+        let mut books = self.books.lock();
+        books.end_loans();
+        let spare_bytes = Room::local(self.weigh(&books).0).credit_bytes();
+        let nodes = books.nodes(self);
+        let limit_bytes = nodes[0].limit_bytes;
+        books.advance_tick(if limit_bytes > 0 { limit_bytes } else { nodes[0].used_bytes().max(CAPACITY_BYTES_MIN) });
+        let ranking = policy.map(|policy| policy.ranking);
+        let uses_marks = matches!(ranking, Some(Ranking::Lru | Ranking::Lfu | Ranking::Weighted));
+        let is_pressed = policy.is_some() && nodes.iter().any(NodeUse::is_pressed);
+        for (account, _) in books.accounts.values() {
+            let leads = *account.leads.borrow();
+            account.state.keyspace.set_spare_bytes(spare_bytes);
+            account.state.keyspace.set_marking(MarkSettings {
+                is_weighted: ranking == Some(Ranking::Weighted),
+                collects_hints: uses_marks && limit_bytes > 0 && !books.peers.is_empty(),
+                tick: books.tick,
+            });
+            if is_pressed && leads {
+                account.pressed.notify_one();
+            }
+        }
+        if is_pressed {
+            self.report_due.notify_one();
+        }
+        self.calm_limit_bytes.store(if nodes.iter().any(NodeUse::is_exhausted) { 0 } else { limit_bytes }, Relaxed);
+        let peer_limits = books.peers.values().map(|(.., bytes)| *bytes).filter(|limit| *limit > 0);
+        self.peer_limit_bytes.store(peer_limits.min().unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// See [`shares::demand`].
+    pub fn demand(&self, group: GroupId, growth_bytes: i64) -> Demand {
+        let nodes = self.books.lock().nodes(self);
+        shares::demand(&nodes, group, growth_bytes)
+    }
+
+    /// Whether a command that may add `bytes` to the group must be answered with OOM: it could never fit, or a node is
+    /// above its limit and has nothing to evict. `limit_bytes` is this node's limit, and not 0.
+    pub fn refuses(&self, group: GroupId, bytes: u64, limit_bytes: u64) -> bool {
+        // A capacity is lower while large writes wait, so only the admission knows what could never fit it.
+        let fits = |maxmemory: u64| maxmemory == 0 || bytes <= maxmemory - maxmemory / SPARE_PART;
+        let is_calm = self.calm_limit_bytes.load(Relaxed) == limit_bytes;
+        if is_calm && fits(limit_bytes.min(self.peer_limit_bytes.load(Relaxed))) {
+            return false;
+        }
+        // § Base a refusal on the current sizes, so that a write after an acknowledged delete finds the freed room.
+        let mut books = self.books.lock();
+        let nodes = books.nodes(self);
+        let maxmemories = [books.maxmemory_bytes].into_iter().chain(books.peers.values().map(|(.., bytes)| *bytes));
+        let mut holders = nodes.iter().zip(maxmemories).filter(|(node, _)| node.find(group).is_some());
+        holders.any(|(node, maxmemory)| !fits(maxmemory) || node.is_exhausted())
+    }
+
+    /// The report for this node's peers. § A replica that is catching up is left out, because its size is outdated and
+    /// no eviction now would change it.
+    pub fn report(&self) -> Report {
+        let mut books = self.books.lock();
+        let mut node = books.nodes(self).swap_remove(0);
+        node.groups.retain(|held| !books.accounts[&held.group].0.is_replaying.load(Relaxed));
+        Report { node, tick: books.tick }
+    }
+
+    pub fn hear(&self, peer: NodeId, report: Report) {
+        let maxmemory_bytes = report.node.limit_bytes;
+        self.hear_under(peer, report, maxmemory_bytes);
+    }
+
+    /// Like [`Self::hear`], for a peer whose reported limit may be its capacity.
+    pub(crate) fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
+        let mut books = self.books.lock();
+        if report.tick > books.tick {
+            (books.tick, books.turnover) = (report.tick, Turnover::default());
+        }
+        books.peers.insert(peer, (Instant::now(), report.node, maxmemory_bytes));
+        drop(books);
+        self.refresh();
+    }
+}
+
+impl Account {
+    fn bytes(&self) -> u64 {
+        self.state.used_bytes()
+    }
+
+    /// § A snapshot's keys are not owned either while they load. Evicting for them would count their group twice.
+    fn moving_bytes(&self) -> u64 {
+        let progress = &self.state.progress;
+        let is_loading = progress.lacks_keys() || self.is_replaying.load(Relaxed);
+        progress.read_outside_installs(|| self.state.keyspace.moving_bytes()).filter(|_| !is_loading).unwrap_or(0)
+    }
+
+    /// An estimate, for a replica of `bytes`.
+    fn evictable_bytes(&self, bytes: u64, policy: Option<Policy>) -> u64 {
+        let Some(policy) = policy else { return 0 };
+        let counters = self.state.keyspace.counters();
+        (bytes / counters.keys.max(1)).saturating_mul(policy.evictable_keys(&counters)).min(bytes)
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.state.applied_id().map_or(0, |applied| applied.index)
+    }
+
+    fn keeps_up_with(&self, leader_index: u64) -> bool {
+        !self.is_replaying.load(Relaxed)
+            && !self.state.is_short_of_memory()
+            && self.state.progress.read_outside_installs(|| self.applied_index() + LAG_ENTRIES_MAX)
+                >= Some(leader_index)
+    }
+}
+
+impl Books {
+    fn moving_bytes(&self) -> u64 {
+        self.accounts.values().map(|(account, _)| account.moving_bytes()).sum()
+    }
+
+    fn end_loans(&mut self) {
+        self.loans.end_due(&|group| self.accounts.get(&group).map_or(u64::MAX, |(account, _)| account.applied_index()));
+    }
+
+    /// The memory use of this node, then of its peers. For a group that has a replica here, the local size replaces the
+    /// older size in a peer's report.
+    fn nodes(&mut self, memory: &MemoryAccounts) -> Vec<NodeUse> {
+        let (now, limit_bytes, policy) = (Instant::now(), memory.limit_bytes(), memory.policy());
+        if std::mem::replace(&mut self.maxmemory_bytes, memory.maxmemory_bytes()) != self.maxmemory_bytes {
+            self.limit_changed = Some(now);
+        }
+        self.peers.retain(|_, (heard, ..)| now.duration_since(*heard) < REPORT_AGE_MAX);
+        let groups = self.accounts.values().map(|(account, _)| self.group_use(account, policy)).collect();
+        let mut nodes = vec![NodeUse { limit_bytes, groups }];
+        if limit_bytes > 0 && self.limit_changed.is_none_or(|changed| now.duration_since(changed) > LIMIT_SETTLING) {
+            for (_, peer, _) in self.peers.values() {
+                let newest = |held: &GroupUse| *nodes[0].find(held.group).unwrap_or(held);
+                let groups = peer.groups.iter().map(newest).collect();
+                nodes.push(NodeUse { limit_bytes: peer.limit_bytes, groups });
+            }
+        }
+        nodes
+    }
+
+    fn group_use(&self, account: &Account, policy: Option<Policy>) -> GroupUse {
+        let (group, bytes) = (account.state.id, account.bytes());
+        let evictable_bytes = account.evictable_bytes(bytes, policy);
+        let is_led = *account.leads.borrow();
+        let (coldness, wanted_bytes) = if is_led {
+            (*account.coldness.lock(), account.wanted_bytes.load(Relaxed))
+        } else {
+            let led = self.peers.values().filter_map(|(heard, peer, _)| Some((heard, peer.find(group)?)));
+            let newest = led.filter(|(_, held)| held.is_led).max_by_key(|(heard, _)| **heard);
+            newest.map_or((None, 0), |(_, held)| (held.coldness, held.wanted_bytes))
+        };
+        GroupUse { group, bytes, evictable_bytes, coldness, wanted_bytes, is_led }
+    }
+
+    /// Advances the tick by the data turned over since the last call. Evicted bytes count as well as new keys, because
+    /// in a cache of collections, data is also displaced by keys that grow.
+    fn advance_tick(&mut self, capacity_bytes: u64) {
+        for (account, seen) in self.accounts.values_mut() {
+            let before = std::mem::replace(seen, account.state.keyspace.turnover());
+            if !account.is_replaying.load(Relaxed) {
+                let scale = account.state.index_footprint.scale();
+                self.turnover.created_bytes += scale.up(seen.created_bytes.saturating_sub(before.created_bytes));
+                self.turnover.evicted_bytes += scale.up(seen.evicted_bytes.saturating_sub(before.evicted_bytes));
+            }
+        }
+        let tick_bytes = (capacity_bytes / TICKS_PER_CAPACITY).max(1);
+        let Turnover { created_bytes, evicted_bytes } = &mut self.turnover;
+        let ticks = *created_bytes.max(evicted_bytes) / tick_bytes;
+        *created_bytes = created_bytes.saturating_sub(ticks * tick_bytes);
+        *evicted_bytes = evicted_bytes.saturating_sub(ticks * tick_bytes);
+        self.tick = self.tick.saturating_add(ticks.min(TICKS_PER_CAPACITY));
+    }
+}

@@ -1,0 +1,37 @@
+//! A write on its way from a connection into the log: the queues and limits that the proposer works with.
+//!
+//! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
+//! `pending` until its outcome is known. `inflights` holds the entries in flight, `cadence` says when another may
+//! follow, and `group_commit` decides which clients the next entry waits for. `cycle` keeps a node's groups in step.
+//! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
+//! turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a
+//! forwarded call.
+
+mod alarms;
+mod cadence;
+mod chunk;
+mod cue;
+mod cycle;
+mod evaluation;
+mod group_commit;
+mod inflights;
+mod mark;
+mod pending;
+pub mod submissions;
+mod wait_queues;
+mod waiters;
+mod watches;
+
+pub use cadence::Cadence;
+pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
+pub(crate) use chunk::{FollowFence, Reach};
+pub use cue::Cue;
+pub use cycle::Cycle;
+pub use evaluation::{Allowance, Evaluation, Lent};
+pub use group_commit::Cohorts;
+pub(crate) use inflights::Load;
+pub use inflights::{InFlight, Window};
+pub use pending::{Pending, PendingEntry};
+pub use submissions::{Submission, Submissions, reroute};
+pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};
+pub use watches::{Watcher, Watches};

@@ -1,0 +1,78 @@
+//! The keys that clients WATCH, on the leader of their group. Watches are not replicated.
+//!
+//! A watch breaks when a change to one of its keys is applied or evaluated. Expiry and flushes need no notice here:
+//! EXEC also checks that each key exists if and only if it did when it was watched. `group/replica/watching.rs` has
+//! that check.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::keyspace::{Change, Event};
+
+/// The watches that are not broken yet, by key.
+#[derive(Debug, Default)]
+pub struct Watches(Mutex<HashMap<Bytes, Vec<Arc<Watcher>>>>);
+
+/// What the keys of one WATCH command share.
+#[derive(Debug)]
+pub struct Watcher {
+    pub database: u8,
+    pub is_broken: AtomicBool,
+}
+
+impl Watches {
+    pub fn add(&self, key: Bytes, watcher: &Arc<Watcher>) {
+        self.0.lock().entry(key).or_default().push(watcher.clone());
+    }
+
+    pub fn remove(&self, key: &[u8], watcher: &Arc<Watcher>) {
+        retain(&mut self.0.lock(), key, |other| !Arc::ptr_eq(other, watcher));
+    }
+
+    pub fn is_in_use(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
+    /// Breaks the watches that these changes concern.
+    pub fn note(&self, changes: &[Change]) {
+        let mut watchers = self.0.lock();
+        for change in changes {
+            match change {
+                Change::Key { event, database, key } if event.is_modification() && *event != Event::Expired => {
+                    retain(&mut watchers, key, |watcher| !watcher.break_if_in(&[*database]));
+                }
+                Change::Swapped(databases) => watchers.retain(|_, of_key| {
+                    of_key.retain(|watcher| !watcher.break_if_in(databases));
+                    !of_key.is_empty()
+                }),
+                Change::Overflowed => {
+                    watchers
+                        .drain()
+                        .flat_map(|(_, of_key)| of_key)
+                        .for_each(|watcher| watcher.is_broken.store(true, Ordering::Relaxed));
+                }
+                Change::Key { .. } | Change::Flushed(_) => (),
+            }
+        }
+    }
+}
+
+impl Watcher {
+    fn break_if_in(&self, databases: &[u8]) -> bool {
+        let is_concerned = databases.contains(&self.database);
+        self.is_broken.fetch_or(is_concerned, Ordering::Relaxed);
+        is_concerned
+    }
+}
+
+fn retain(watchers: &mut HashMap<Bytes, Vec<Arc<Watcher>>>, key: &[u8], is_kept: impl Fn(&Arc<Watcher>) -> bool) {
+    let Some(of_key) = watchers.get_mut(key) else { return };
+    of_key.retain(is_kept);
+    if of_key.is_empty() {
+        watchers.remove(key);
+    }
+}

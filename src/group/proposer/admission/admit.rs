@@ -1,0 +1,68 @@
+//! The admission's state, and its entry points for plain writes. Hot path.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::group::memory::Evictor;
+use crate::group::proposal::{Load, Submission};
+use crate::group::proposer::admission::room::RoomState;
+use crate::group::proposer::admission::waiting::Waiting;
+use crate::group::proposer::round::Round;
+use crate::group::state_machine::GroupState;
+use crate::raft::Space;
+
+/// Chunks below this size are proposed even when disk space is short, because the log's reserve is enough for them.
+const LARGE_BYTES_MIN: usize = 64 << 10;
+
+pub struct Admission {
+    pub(super) state: Arc<GroupState>,
+    pub(super) evictor: Evictor,
+    pub(super) room: RoomState,
+    pub waiting: Waiting,
+    /// No entry is formed before this time; see `keep_pace`.
+    pub(super) paced_until: Option<Instant>,
+    space: Arc<Space>,
+}
+
+impl Admission {
+    pub fn new(state: Arc<GroupState>, evictor: Evictor, space: Arc<Space>) -> Self {
+        let waiting = Waiting::new(evictor.memory.clone(), evictor.account.clone());
+        Self { state, evictor, room: RoomState::default(), waiting, paced_until: None, space }
+    }
+
+    /// Leaves in `submissions` what the next entry is to hold, with its evictions and the attempts of blocked clients,
+    /// and returns that entry's load. `None` if there is nothing to propose, or if the leadership has ended or is being
+    /// handed over.
+    pub async fn admit(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
+        self.waiting.line_up(submissions);
+        round.add_attempts(submissions);
+        if submissions.is_empty() && !self.keeps_memory_limit() {
+            return None;
+        }
+        let load = self.fit(round, submissions).await?;
+        if self.keeps_memory_limit() {
+            self.add_evictions(round, submissions, load.unannounced_bytes).await?;
+        }
+        Some(load)
+    }
+
+    /// Returns when the group is asked to evict. Cancel-safe.
+    pub async fn is_pressed(&self) {
+        self.evictor.account.pressed.notified().await;
+    }
+
+    /// § A group that follows evicts nothing. The link waits for room instead.
+    pub fn keeps_memory_limit(&self) -> bool {
+        self.evictor.memory.limit_bytes() > 0 && !self.state.is_following()
+    }
+
+    /// Whether a large chunk must be re-routed for lack of disk space. § Space may have run short since the chunk was
+    /// admitted, and the log's reserve is too small for everything that may be queued. A chunk of only reads passes,
+    /// because re-routed reads would find the same expired keys again.
+    pub fn finds_no_space(&self, submission: &Submission) -> bool {
+        let bytes = submission.chunk.logged_bytes();
+        let passes = bytes < LARGE_BYTES_MIN || submission.chunk.only_reads();
+        !passes && (self.state.is_short_of_space() || !self.space.still_fits(bytes as u64))
+    }
+}

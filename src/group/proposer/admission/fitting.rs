@@ -1,0 +1,239 @@
+//! How the proposer keeps its entries within the credit of the group's nodes (`group/credit/`). Hot path.
+//!
+//! § A write is logged only if its bound fits on the leader and on every follower that has made an offer, together with
+//! the entries in flight. Otherwise it waits, or is answered with OOM and has not happened.
+//!
+//! Nearly every entry fits the credit by its quick bound. For any other the proposer waits until nothing is in flight,
+//! and ends the entry ahead of the first write that does not fit. § A quick bound can be far too high, so a write is
+//! measured exactly before it is refused.
+//!
+//! As in Redis, a command runs if the data is within `maxmemory` before it, whatever it then adds. So an entry also
+//! ends with the op that takes its *unannounced* growth, which the size of its requests does not show, beyond a small
+//! part of that limit.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use crate::command::{Forecast, Outline, Peak, WireError, can_be_measured};
+use crate::group::credit::{Fitting, Loan, Room, needed_bytes};
+use crate::group::proposal::{Allowance, ChunkOutcome, Item, Load, Submission};
+use crate::group::proposer::admission::Admission;
+use crate::group::proposer::admission::waiting::LARGE_BYTES_MIN;
+use crate::group::proposer::round::Round;
+use crate::ledger::{Grant, Part};
+use crate::protocol::Reply;
+use crate::raft::blocking;
+
+/// The ops before an entry's last op may add the limit divided by this, unannounced.
+const UNANNOUNCED_PART: u64 = 64;
+/// An entry with less unannounced growth than this does not wait for the entries in flight.
+const OVERLAPPED_BYTES_MAX: u64 = 64 << 10;
+/// How far a running transaction or script may exceed `maxmemory`. Redis lets it write on without any bound.
+const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
+/// While memory is low, writes go at the rate that would use up what is free in this time.
+const PACE_TIME: Duration = Duration::from_millis(500);
+/// Shorter pauses add up first. The longest is what a deletion may wait behind one entry.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// The place of an op among the submissions.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    submission: usize,
+    op: usize,
+}
+
+impl Admission {
+    pub fn begin_fitting(&self, round: &Round<'_>) -> Fitting {
+        let (mut in_flight, mut earlier) = (Peak::default(), SmallVec::<[_; 4]>::new());
+        round.window().all(|entry| {
+            if let Some(Load { peak, effects, .. }) = &entry.load {
+                in_flight = in_flight.then(*peak);
+                earlier.push(effects.clone());
+            }
+            true
+        });
+        let mut fitting =
+            Fitting::new(Forecast::new(self.state.present_level(), earlier), self.room().behind(in_flight));
+        fitting.awaited_bytes_max = self.waiting.awaited_bytes_max();
+        fitting
+    }
+
+    /// Takes a finished entry from the credit.
+    pub fn spend(&mut self, fitting: Fitting, loan: Option<Loan>) -> Load {
+        let bytes = fitting.peak.logged_bytes.saturating_add(fitting.unannounced_bytes).min(fitting.peak.counted_bytes);
+        self.evictor.memory.credit.spend(bytes);
+        if fitting.room.is_low {
+            let part = (bytes as f64 / fitting.room.free_bytes().max(1) as f64).min(1.0);
+            self.paced_until =
+                self.paced_until.max(Some(Instant::now())).map(|from| from + PACE_TIME.mul_f64(part).min(PAUSE_MAX));
+        }
+        Load::new(fitting, loan)
+    }
+
+    /// Slows the writers while memory is low, so that they need not stop before the defragmenter has caught up.
+    pub async fn keep_pace(&mut self) {
+        let Some(until) = self.paced_until else { return };
+        match until.checked_duration_since(Instant::now()) {
+            Some(pause) if pause >= PAUSE_MIN => Box::pin(tokio::time::sleep(pause)).await,
+            Some(_) => (),
+            None => self.paced_until = None,
+        }
+    }
+
+    /// Leaves in `submissions` the ops that fit. The others are deferred, wait or are refused. `None` if the leadership
+    /// has ended or is being handed over.
+    pub(super) async fn fit(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
+        let mut fitting = self.begin_fitting(round);
+        if submissions.iter().all(|submission| fitting.try_add(submission.chunk.op_bytes(), &self.state.keyspace))
+            && (fitting.unannounced_bytes == 0
+                || !self.keeps_memory_limit()
+                || fitting.unannounced_bytes <= self.unannounced_bytes_max().min(OVERLAPPED_BYTES_MAX))
+        {
+            return Some(self.spend(fitting, None));
+        }
+        Box::pin(self.fit_slowly(round, submissions)).await
+    }
+
+    /// Borrows `peak` on the group's nodes, if it exceeds the credit. The result says whether the ops may be logged,
+    /// and is `None` if the leadership has ended.
+    pub async fn borrow(&self, round: &mut Round<'_>, peak: Peak) -> Option<(bool, Option<Loan>)> {
+        if needed_bytes(peak) <= LARGE_BYTES_MIN || self.room().is_within_credit(peak) {
+            return Some((true, None));
+        }
+        let memory = &self.evictor.memory;
+        let mut local = Grant::new(&memory.ledger, Part::Writes);
+        if !local.try_resize(peak.bytes()) {
+            return Some((false, None));
+        }
+        let loan = memory.credit.borrow(self.state.id, needed_bytes(peak), local);
+        memory.report_due.notify_one();
+        loop {
+            if let Some(is_granted) = loan.is_granted() {
+                return Some((is_granted, is_granted.then_some(loan)));
+            }
+            round.while_leading(tokio::time::sleep(PAUSE_MIN)).await?;
+        }
+    }
+
+    /// How much transactions and scripts may add under `maxmemory` or a cache's capacity. Entries in flight are
+    /// ignored: they add little, or the proposer has waited for them (`room.rs`).
+    pub fn allowance(&self) -> Allowance {
+        let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
+        let reply_bytes = memory.evaluated_reply_bytes_max();
+        if limit_bytes == 0 {
+            return Allowance { entry_bytes: u64::MAX, request_bytes: u64::MAX, reply_bytes };
+        }
+        let demand = memory.demand(self.state.id, 0);
+        let evictable_bytes = if demand.has_help { limit_bytes } else { demand.evictable_bytes };
+        let room_bytes = demand.excess_bytes.min(0).unsigned_abs().saturating_add(evictable_bytes).min(limit_bytes);
+        Allowance {
+            entry_bytes: limit_bytes / UNANNOUNCED_PART,
+            request_bytes: room_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
+            reply_bytes,
+        }
+    }
+
+    fn room(&self) -> Room {
+        self.evictor.memory.room(self.state.id)
+    }
+
+    /// A node's groups decide at the same time, so each uses only its share of half of the room below the limit.
+    fn unannounced_bytes_max(&self) -> u64 {
+        let memory = &self.evictor.memory;
+        let free_bytes = memory.demand(self.state.id, 0).excess_bytes.min(0).unsigned_abs().min(memory.limit_bytes());
+        (free_bytes / 2 / memory.replica_count().max(1) as u64).max(memory.limit_bytes() / UNANNOUNCED_PART)
+    }
+
+    /// Each turn of the loop ends it, or takes out the first submission that has ops.
+    async fn fit_slowly(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
+        round.await_applied().await?;
+        self.evictor.memory.ledger.measure();
+        let unannounced_bytes_max = if self.keeps_memory_limit() { self.unannounced_bytes_max() } else { u64::MAX };
+        let mut is_alone = false;
+        while let Some(first) = submissions.iter().position(|submission| submission.chunk.op_count > 0) {
+            let mut fitting = self.begin_fitting(round);
+            let mut ends_entry = |op| {
+                is_alone
+                    || fitting.unannounced_bytes > unannounced_bytes_max
+                    || !fitting.try_add_lent(op, &self.state.keyspace)
+            };
+            let mut end = submissions.iter().enumerate().find_map(|(submission, Submission { chunk, .. })| {
+                Some(Place { submission, op: Outline::all(chunk.op_bytes()).position(&mut ends_entry)? })
+            });
+            is_alone = end.is_some_and(|end| (end.submission, end.op) == (first, 0));
+            let mut fits = true;
+            if is_alone {
+                (fitting, fits) = self.measure(round, submissions, first).await?;
+                end = Some(Place { submission: first, op: 1 });
+            }
+            if fits && let (true, loan) = self.borrow(round, fitting.peak).await? {
+                end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
+                return Some(self.spend(fitting, loan));
+            }
+            // Without the loan for their quick bounds, the first op gets a turn by itself.
+            if is_alone {
+                match if fits { Some(fitting.peak) } else { fitting.lacked } {
+                    Some(peak) => self.waiting.add(submissions.remove(first), peak),
+                    None => self.refuse(submissions.remove(first)),
+                }
+            }
+            is_alone = !is_alone;
+        }
+        Some(Load::new(self.begin_fitting(round), None))
+    }
+
+    /// Whether the first op of the submission at `index` fits by its exact bound. § Finding that may take as long as
+    /// the op, so it is done on another thread.
+    async fn measure(
+        &self,
+        round: &Round<'_>,
+        submissions: &mut Vec<Submission>,
+        index: usize,
+    ) -> Option<(Fitting, bool)> {
+        let (mut fitting, state, submission) =
+            (self.begin_fitting(round), self.state.clone(), submissions.remove(index));
+        let is_long = Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured);
+        let measure = move || {
+            let op = Outline::all(submission.chunk.op_bytes()).next().expect("the chunk has an op");
+            fitting.room = fitting.room.for_built_entry(Peak { logged_bytes: op.body.len() as u64, ..Peak::default() });
+            let fits = fitting.try_add_measured(op, &state.keyspace);
+            (fitting, fits, submission)
+        };
+        // Blocking work fails only when the process is ending.
+        let (fitting, fits, submission) = if is_long { blocking(measure).await.ok()? } else { measure() };
+        submissions.insert(index, submission);
+        Some((fitting, fits))
+    }
+
+    /// Answers the chunk's first write with OOM, and so the writes right behind it that certainly do not fit either.
+    /// The other commands get empty replies, and are sent again.
+    fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
+        let (room, mut forecast) = (self.room().hoped(), Forecast::new(self.state.present_level(), []));
+        let mut is_misfit = |op: &Outline<'_>| {
+            !can_be_measured(*op) && !room.admits(*op, Peak::default(), forecast.add(*op, &self.state.keyspace))
+        };
+        let mut refused_count = 1 + Outline::all(chunk.op_bytes()).skip(1).take_while(&mut is_misfit).count();
+        let (mut reply, mut ends) = (Reply::new(chunk.protocol), Vec::new());
+        for item in chunk.items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))) {
+            if matches!(item, Item::Op) && refused_count > 0 {
+                WireError::NoMemoryLeft.reply(&mut reply);
+                refused_count -= 1;
+            } else if !reply.is_empty() {
+                refused_count = 0;
+            }
+            ends.push(reply.len() as u32);
+        }
+        // The connection may be gone.
+        let _ = outcome.send(ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() });
+    }
+}
+
+fn end_entry_before(round: &mut Round<'_>, Place { submission, op }: Place, submissions: &mut Vec<Submission>) {
+    if op > 0 {
+        submissions[submission].chunk.defer_behind(op);
+    }
+    round.put_back(submissions.drain(submission + usize::from(op > 0)..));
+}

@@ -1,0 +1,161 @@
+//! The writes that wait for memory, outside the proposer's way.
+//!
+//! § A cache's write waits, and gets OOM only if it can never fit. Deletions and evictions pass it, since they may
+//! be what makes its room, and small writes pass a large one. Each client has one chunk under way, so none is
+//! reordered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::command::{Outline, Peak, grows};
+use crate::group::credit::needed_bytes;
+use crate::group::memory::{Account, MemoryAccounts};
+use crate::group::proposal::Submission;
+use crate::ledger::{Grant, POLL_INTERVAL, Part};
+use crate::raft::batch::CHUNK_BYTES_MAX;
+
+/// Every node's working room covers a smaller write. It needs no loan and no eviction, and waits without a deadline.
+pub(super) const LARGE_BYTES_MIN: u64 = 4 << 20;
+/// After this long a large write counts as one that can never fit, as when the address space is in pieces.
+const EVICTING_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The same in a store, and in a cache that has evicted all that it may.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause before a large write is tried again is random, so that two leaders whose loans have met do not meet again.
+const PAUSE_MS_MAX: u64 = 50;
+
+pub struct Waiting {
+    memory: Arc<MemoryAccounts>,
+    account: Arc<Account>,
+    /// In the order of arrival.
+    writes: Vec<(Submission, Need)>,
+    /// What the last evaluation lacked. Its request comes back as a new submission.
+    of_requests: Option<Need>,
+    looks_again: Instant,
+    /// A write has waited in vain, so the next large write that does not fit is refused.
+    is_overdue: bool,
+    /// This round has writes that have waited.
+    has_released: bool,
+    wanted_bytes: u64,
+    want: Grant,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Need {
+    peak: Peak,
+    from: Instant,
+    is_large: bool,
+}
+
+impl Waiting {
+    pub fn new(memory: Arc<MemoryAccounts>, account: Arc<Account>) -> Self {
+        let (want, looks_again) = (Grant::new(&memory.ledger, Part::Writes), Instant::now());
+        Self {
+            memory,
+            account,
+            writes: Vec::new(),
+            of_requests: None,
+            looks_again,
+            is_overdue: false,
+            has_released: false,
+            wanted_bytes: 0,
+            want,
+        }
+    }
+
+    pub fn add(&mut self, submission: Submission, peak: Peak) {
+        self.writes.push((submission, Self::need(peak)));
+    }
+
+    /// § While small writes wait, new ones line up behind them. They would otherwise take each bit of room first.
+    #[inline]
+    pub fn line_up(&mut self, submissions: &mut Vec<Submission>) {
+        if !self.has_released && self.writes.iter().any(|(_, need)| !need.is_large) {
+            let is_growing = |op: Outline<'_>| grows(op.header.code);
+            for one in
+                submissions.extract_if(.., |one| Outline::all(one.chunk.op_bytes()).next().is_some_and(is_growing))
+            {
+                let peak = Peak::keeping(one.chunk.logged_bytes().min(CHUNK_BYTES_MAX) as u64);
+                self.add(one, peak);
+            }
+        }
+    }
+
+    /// An evaluation has ended for lack of `peak`.
+    pub fn note_lack(&mut self, peak: Peak) {
+        self.of_requests = Some(Self::need(peak));
+    }
+
+    /// Takes the transactions and scripts that may have lacked memory. Those that can be brief have not.
+    pub fn hold_requests(&mut self, submissions: &mut Vec<Submission>) {
+        if let Some(need) = self.of_requests {
+            let may_have_lacked = |one: &mut Submission| one.chunk.is_evaluated() && !one.chunk.may_be_brief();
+            self.writes.extend(submissions.extract_if(.., may_have_lacked).map(|submission| (submission, need)));
+        }
+    }
+
+    /// The most that a write may need and still wait for it.
+    pub fn awaited_bytes_max(&self) -> u64 {
+        if self.is_overdue { LARGE_BYTES_MIN } else { u64::MAX }
+    }
+
+    /// Returns when [`Self::take_ready`] should be called. Cancel-safe.
+    pub async fn is_due(&self) {
+        if self.is_idle() { std::future::pending().await } else { tokio::time::sleep_until(self.looks_again).await }
+    }
+
+    /// The writes to try again in the next round, because they may fit now or have to be answered otherwise.
+    #[inline]
+    pub fn take_ready(&mut self) -> Vec<Submission> {
+        (self.is_overdue, self.has_released) = (false, false);
+        if self.is_idle() || Instant::now() < self.looks_again { Vec::new() } else { self.look() }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.writes.is_empty() && self.of_requests.is_none() && self.wanted_bytes == 0
+    }
+
+    fn need(peak: Peak) -> Need {
+        let (now, is_large) = (Instant::now(), needed_bytes(peak) > LARGE_BYTES_MIN);
+        let pause = Duration::from_millis(if is_large { crate::random::draw_u64() % PAUSE_MS_MAX } else { 0 });
+        Need { peak, from: now + pause, is_large }
+    }
+
+    fn look(&mut self) -> Vec<Submission> {
+        let (group, now, leads) = (self.account.state.id, Instant::now(), *self.account.leads.borrow());
+        let (mut room, mut bytes) = (self.memory.room(group), 0);
+        let wait_max = if self.memory.can_evict_for_writes() { EVICTING_WAIT_MAX } else { WAIT_MAX };
+        let mut is_over = |Need { peak, from, is_large }: Need| {
+            let is_overdue = is_large && now >= from + wait_max;
+            self.is_overdue |= is_overdue;
+            let is_over = now >= from && (room.for_built_entry(peak).fits(peak) || !room.hoped().fits(peak));
+            // A small write keeps its room even if that is not enough yet, so that smaller ones do not starve it.
+            if is_over || !is_large {
+                room = room.behind(peak);
+            }
+            is_over || is_overdue || !leads
+        };
+        let ready = self.writes.extract_if(.., |(submission, need)| {
+            let is_ready = bytes < CHUNK_BYTES_MAX && (submission.is_abandoned() || is_over(*need));
+            bytes += if is_ready { submission.chunk.bytes() } else { 0 };
+            is_ready
+        });
+        let ready: Vec<_> = ready.map(|(submission, _)| submission).collect();
+        self.of_requests.take_if(|need| ready.iter().any(|one| one.chunk.is_evaluated()) || is_over(*need));
+        self.has_released = !ready.is_empty();
+        self.looks_again = if bytes >= CHUNK_BYTES_MAX { now } else { now + POLL_INTERVAL };
+        let needs = self.writes.iter().map(|(_, need)| need).chain(&self.of_requests);
+        let peak = needs.map(|need| need.peak).max_by_key(|peak| needed_bytes(*peak));
+        let wanted_bytes = peak.map_or(0, needed_bytes);
+        if std::mem::replace(&mut self.wanted_bytes, wanted_bytes) != wanted_bytes {
+            // This node has the entry in memory already, and has evicted for it if it takes over half a working room.
+            let own_bytes = peak.map_or(0, Peak::bytes).saturating_add(self.memory.ledger.working_bytes() / 2);
+            self.want.evict_for(wanted_bytes.min(own_bytes));
+            self.memory.credit.want(group, wanted_bytes);
+        }
+        self.memory.refresh();
+        self.memory.report_due.notify_one();
+        ready
+    }
+}

@@ -1,0 +1,223 @@
+//! The proposer's last step: encodes an entry, and gives it to openraft. Hot path.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::errors::ClientWriteError;
+use openraft::raft::ClientWriteResult;
+
+use crate::clock::{Boottime, Timestamp};
+use crate::command::op::EntryFacts;
+use crate::group::outcomes::TICKET_LEVEL;
+use crate::group::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Window};
+use crate::group::proposer::intake::Leadership;
+use crate::group::proposer::open_entry::Opening;
+use crate::group::state_machine::{GroupRaft, GroupState};
+use crate::planted::{self, Bug};
+use crate::raft::batch::{self, BatchHeader, BatchKind};
+use crate::raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
+
+pub struct Appender {
+    state: Arc<GroupState>,
+    raft: GroupRaft,
+    log: GroupLog,
+    cycle: Arc<Cycle>,
+    opening: Opening,
+    seq: u64,
+    /// The last stamp given out: stamps of one proposer never go back.
+    stamp: Timestamp,
+    expected: ExpectedCount,
+}
+
+/// The log's count of batches once all entries are appended that were proposed since the window was last empty.
+#[derive(Default)]
+struct ExpectedCount(u64);
+
+/// An entry that is ready for the log.
+pub struct Proposal {
+    pub kind: BatchKind,
+    pub entry: EntryFacts,
+    pub submissions: Vec<Submission>,
+    /// `None` if the entry holds no client's writes.
+    pub load: Option<Load>,
+    /// How many bytes at the start of the ops were run on the scratch keyspace.
+    pub evaluated_bytes: usize,
+}
+
+impl Appender {
+    pub fn new(state: Arc<GroupState>, raft: GroupRaft, log: GroupLog, cycle: Arc<Cycle>) -> Self {
+        Self {
+            state,
+            raft,
+            log,
+            cycle,
+            opening: Opening::default(),
+            seq: 0,
+            stamp: Timestamp(i64::MIN),
+            expected: ExpectedCount::default(),
+        }
+    }
+
+    pub fn next_entry(&mut self) -> EntryFacts {
+        self.seq += 1;
+        self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
+        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.present_level() }
+    }
+
+    pub fn is_all_appended(&self) -> bool {
+        self.expected.0 == self.log.batch_count()
+    }
+
+    /// With a `direct_id` the entry takes the direct path, if it can.
+    pub async fn append(&mut self, leadership: &Leadership, proposal: Proposal, direct_id: Option<LogId>) {
+        let Proposal { kind, entry: EntryFacts { stamp, seq, level }, mut submissions, load, evaluated_bytes } =
+            proposal;
+        // § An evaluated entry must find the data that its evaluation saw.
+        assert_eq!(seq, self.seq, "another entry was begun after this one");
+        let (leader, origin) = (leadership.leader, self.state.origin);
+        let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
+        self.state.metrics.ops.increment(u64::from(count));
+        let durable = submissions.iter().any(|submission| submission.chunk.durable);
+        let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
+        self.expected.note_proposal(&leadership.window, self.log.batch_count());
+        let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
+        let batch = encode(&header, &mut submissions);
+        let (_, ops) = batch::decode(&batch).expect("it was just encoded");
+        let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
+        let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
+        let traces = submissions.iter().filter_map(|submission| submission.chunk.trace.clone());
+        match direct_id {
+            Some(_) => traces.for_each(|trace| trace.note_direct()),
+            None => self.log.traced.note_proposal(leader, seq, traces),
+        }
+        let proposed = std::time::Instant::now();
+        self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
+        if let Some(next) = direct_id
+            && self.write_directly(next, &header, batch.clone(), &ops).await
+        {
+            return;
+        }
+        self.close_entry().await;
+        self.record_entry(&batch);
+        // An error means that openraft's core has stopped, perhaps after appending the entry. The node then stops too,
+        // and rule (e) of `pending.rs` resolves the entry.
+        let _ = self.raft.write(batch).with_leader(leader).responder(completion(self.state.clone(), leader, seq)).await;
+    }
+
+    /// Returns when the open entry, if there is one, should be closed. Cancel-safe.
+    pub async fn entry_expires(&mut self) {
+        self.opening.expires().await;
+    }
+
+    /// Gives the open entry, if there is one, to openraft.
+    pub async fn close_entry(&mut self) {
+        if let Some((log_id, batch)) = self.opening.close() {
+            #[cfg(test)]
+            self.state.witness(log_id, Some(&batch));
+            self.log_applied(log_id, batch).await;
+        }
+    }
+
+    /// Applies and answers the pending `batch`, whose ops are `ops`, in the open entry or else in the entry `next`.
+    /// Returns false if it has to take the ordinary path after all.
+    async fn write_directly(&mut self, next: LogId, header: &BatchHeader, batch: Batch, ops: &Bytes) -> bool {
+        let may_share = Opening::may_share(header, &batch, ops);
+        let closed = if may_share && self.opening.takes(header, ops) { None } else { self.opening.close() };
+        let place = self.opening.place(next, header);
+        #[cfg(test)]
+        closed.iter().for_each(|(log_id, batch)| self.state.witness(*log_id, Some(batch)));
+        // Apply first, so that the clients' replies are sent before openraft works on the closed entry.
+        let is_applied = self.state.apply_directly(place, &batch);
+        if let Some((log_id, closed)) = closed {
+            self.log_applied(log_id, closed).await;
+        }
+        if is_applied && may_share {
+            self.opening.add(place.log_id, header, ops);
+        } else if is_applied {
+            #[cfg(test)]
+            self.state.witness(next, Some(&batch));
+            self.log_applied(next, batch).await;
+        }
+        is_applied
+    }
+
+    async fn log_applied(&self, log_id: LogId, batch: Batch) {
+        self.record_entry(&batch);
+        // Nobody waits for the result. An error means that openraft's core has stopped, and the node stops with it.
+        let _ = self.raft.write(batch).with_leader(log_id.leader_id).responder(Completion::new(drop)).await;
+    }
+
+    /// Counts an entry that goes to openraft.
+    fn record_entry(&self, batch: &Batch) {
+        let (header, _) = batch::decode(batch).expect("the proposer has encoded it");
+        self.state.metrics.batch_ops.record(f64::from(header.count));
+        self.state.metrics.batch_bytes.record(batch.0.len() as f64);
+    }
+}
+
+impl ExpectedCount {
+    /// Call this before the entry enters `window`.
+    fn note_proposal(&mut self, window: &Window, batch_count: u64) {
+        self.0 = 1 + if window.in_flight().0 == 0 { batch_count } else { self.0 };
+    }
+}
+
+/// Takes openraft's result for the entry `seq`, by the rules of `pending.rs`.
+fn completion(state: Arc<GroupState>, leader: LeaderId, seq: u64) -> Completion<ClientWriteResult<TypeConfig>> {
+    Completion::new(move |result| match result {
+        // The chunks were answered at apply, by rule (b).
+        Ok(_) => (),
+        // Rule (a): the entry was never appended.
+        Err(ClientWriteError::ForwardToLeader(_)) => state.pending.never_appended(leader, seq),
+        Err(ClientWriteError::LogEntryDiscarded(_)) if planted::is(Bug::TruncatedIsRefused) => {
+            state.pending.never_appended(leader, seq);
+        }
+        // Rule (d): nothing is known yet.
+        Err(
+            ClientWriteError::LogEntryDiscarded(_)
+            | ClientWriteError::ChangeMembershipError(_)
+            | ClientWriteError::PreconditionFailed(_),
+        ) => (),
+    })
+}
+
+/// Encodes the chunks' ops as one entry, and takes the ops out of the chunks.
+fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
+    let (mut markers, mut first_op) = (Vec::new(), 0);
+    for Submission { chunk, .. } in submissions.iter_mut() {
+        if let Some(marker) = chunk.make_marker(first_op) {
+            assert!(header.level >= TICKET_LEVEL, "a leader hands out no floor below this level");
+            marker.append_to(&mut markers);
+        }
+        first_op += chunk.op_count;
+    }
+    if let [only] = submissions
+        && let Some(ops) = only.chunk.take_roomy_ops(batch::trailer_bytes(&markers))
+    {
+        return batch::encode_in_place(header, ops, &markers);
+    }
+    let batch =
+        batch::encode_marked(header, submissions.iter().map(|submission| submission.chunk.op_bytes()), &markers);
+    submissions.iter_mut().for_each(|submission| drop(submission.chunk.take_ops()));
+    batch
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_entry_is_missed_until_the_window_is_empty() {
+        let (window, mut expected) = (Arc::new(Window::default()), ExpectedCount::default());
+        let mut propose = |seq, batch_count| {
+            expected.note_proposal(&window, batch_count);
+            (window.enter(InFlight { seq, ..InFlight::default() }), expected.0)
+        };
+        let first = propose(1, 7);
+        drop(propose(2, 8));
+        let third = propose(3, 8);
+        assert_eq!((first.1, third.1), (8, 10), "the log reaches only 9 without the second entry");
+        drop((first, third));
+        assert_eq!(propose(4, 9).1, 10);
+    }
+}

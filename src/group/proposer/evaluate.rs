@@ -1,0 +1,337 @@
+//! How the proposer forms an entry of transactions and scripts. `group/proposal/evaluation.rs` runs their commands.
+//!
+//! § The entry is applied to exactly the data that its evaluation saw:
+//!
+//! * The evaluation begins when every earlier entry of this leadership has been applied, or else sees exactly what
+//!   those entries will leave (`overlay.rs`).
+//! * Only this proposer adds ops to the log, and it proposes nothing meanwhile.
+//! * The entry is proposed under the leadership that evaluated it, or not at all.
+//! * Its stamp is fixed first, and nothing is put in front of the evaluated ops or dropped from them afterwards.
+//!
+//! A transaction that needs no evaluation is only *planned*. Its ops follow the evaluated ops. § The first three rules
+//! hold for a planned transaction too, so the group still owns all of its slots when its ops are applied, and none of
+//! its ops is skipped.
+//!
+//! A chunk that needs no entry is answered at once. If none needs one, nothing is proposed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::command::op::{self, EntryFacts};
+use crate::command::{Outline, Peak, growth_bytes};
+use crate::group::credit::{Fitting, Loan, needed_bytes};
+use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
+use crate::group::proposer::admission::Admission;
+use crate::group::proposer::append::Proposal;
+use crate::group::proposer::overlay::Overlay;
+use crate::group::proposer::round::Round;
+use crate::group::state_machine::GroupState;
+use crate::keyspace::{Scratch, Time};
+use crate::planted::{self, Bug};
+use crate::protocol::Protocol;
+use crate::raft::LeaderId;
+use crate::raft::batch::{BATCH_BYTES_MAX, BatchKind};
+use crate::raft::blocking;
+use crate::slot::KeySlot;
+
+/// Requests with more bytes than this in total go straight to another thread, since they share the cost of the
+/// hand-off.
+const BRIEF_BYTES_MAX: usize = 128 << 10;
+/// The largest chunk of plain writes that may share an evaluated entry. A larger chunk is worth an entry of its own.
+const SHARED_BYTES_MAX: usize = 4 << 10;
+/// After a brief evaluation has run long, no brief evaluation is tried for this long. This bounds the share of work
+/// that is done twice.
+const BRIEF_PAUSE: Duration = Duration::from_millis(100);
+
+pub struct Evaluator {
+    state: Arc<GroupState>,
+    overlay: Overlay,
+    /// No brief evaluation is tried before this time, because an earlier one ran long.
+    brief_from: Option<Instant>,
+}
+
+/// Stops the evaluation when it is dropped, as when the node shuts down.
+#[derive(Default)]
+struct Abandon(Arc<AtomicBool>);
+
+/// The result of evaluating a list of submissions.
+struct Evaluated {
+    ops: Chunk,
+    growth_bytes: u64,
+    done: Vec<Submission>,
+    /// The submissions that need no entry, with their cues.
+    unlogged: Vec<(Submission, Vec<Cue>)>,
+    /// The submissions that did not fit in the entry.
+    left: Vec<Submission>,
+    has_run_long: bool,
+    fitting: Fitting,
+    loan: Option<Loan>,
+}
+
+/// The input of an evaluation, on whichever thread it runs.
+struct Job {
+    entry: EntryFacts,
+    /// The evictions, if there are any.
+    ops: Chunk,
+    requests: Vec<Submission>,
+    allowance: Allowance,
+    fitting: Fitting,
+    /// The key slots that entries in flight may change; see `overlay.rs`.
+    blocked: Vec<KeySlot>,
+}
+
+impl Evaluator {
+    pub fn new(state: Arc<GroupState>) -> Self {
+        Self { state, overlay: Overlay::default(), brief_from: None }
+    }
+
+    /// Drops the copies of keys whose entries are no longer in flight.
+    pub fn forget_applied(&mut self) {
+        self.overlay.forget_applied(&self.state.keyspace);
+    }
+
+    /// Returns when [`Self::forget_applied`] may find something to drop. Cancel-safe.
+    pub async fn may_forget(&self) {
+        self.overlay.shrinks().await;
+    }
+
+    /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain writes
+    /// share. The caller proposes the remaining chunks in another entry. `None` if the leadership has ended or is being
+    /// handed over.
+    pub async fn propose_requests(
+        &mut self,
+        round: &mut Round<'_>,
+        admission: &mut Admission,
+        submissions: &mut Vec<Submission>,
+    ) -> Option<()> {
+        admission.waiting.hold_requests(submissions);
+        let requests: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.has_requests()).collect();
+        if requests.is_empty() {
+            return Some(());
+        }
+        let request_bytes: usize = requests.iter().map(|submission| submission.chunk.bytes()).sum();
+        let Some(mut evictions) = admission.room_for_evaluation(round, request_bytes as u64).await else {
+            reroute(requests);
+            return None;
+        };
+        let (entry, evaluated) = self.form_isolated(round, admission, evictions.chunk.take(), requests).await?;
+        let Evaluated { ops, growth_bytes, done: mut parts, unlogged, left, mut fitting, loan, .. } = evaluated;
+        round.put_back(left);
+        self.answer_unlogged(round.leader(), entry, unlogged);
+        self.overlay.end_entry(round.window(), entry.seq);
+        if parts.is_empty() && ops.is_empty() {
+            return Some(());
+        }
+        admission.note_evaluated(evictions, growth_bytes);
+        let evaluated_bytes = ops.op_bytes().len();
+        parts.insert(0, Submission::unanswered(ops));
+        // With a memory limit, plain writes need room of their own.
+        let mut fits = |chunk: &Chunk| fitting.try_add(chunk.op_bytes(), &self.state.keyspace);
+        if !admission.keeps_memory_limit() && !planted::is(Bug::EntryChangedAfterEvaluation) {
+            let may_follow = |one: &mut Submission| {
+                may_follow_evaluated(&one.chunk) && (one.chunk.waiter.is_some() || fits(&one.chunk))
+            };
+            parts.extend(submissions.extract_if(.., may_follow));
+        }
+        round.add_attempts(&mut parts);
+        submissions.extend(parts.extract_if(.., |one| one.chunk.waiter.is_some() && !fits(&one.chunk)));
+        if planted::is(Bug::EntryChangedAfterEvaluation) {
+            parts.splice(..0, submissions.drain(..));
+        }
+        let load = Some(admission.spend(fitting, loan));
+        round
+            .propose_as(Proposal { kind: BatchKind::Isolated, entry, submissions: parts, load, evaluated_bytes })
+            .await;
+        Some(())
+    }
+
+    /// § The cues are reported before another entry is applied, so a tracking client hears of every later change.
+    fn answer_unlogged(&self, leader: LeaderId, entry: EntryFacts, unlogged: Vec<(Submission, Vec<Cue>)>) {
+        let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp));
+        let leadership = (leader.term, leader.node_id);
+        for (submission, cues) in unlogged {
+            cues.into_iter().for_each(|cue| state.reporter.report_cue(cue, &state.keyspace, time));
+            // The connection may be gone.
+            let _ = submission.outcome.send(ChunkOutcome::Unlogged { leadership });
+        }
+    }
+
+    /// Evaluates or plans `requests` for the next entry. If the leadership ends or is handed over, all requests are
+    /// routed again, and the result is `None`.
+    async fn form_isolated(
+        &mut self,
+        round: &mut Round<'_>,
+        admission: &mut Admission,
+        evictions: Option<Chunk>,
+        mut requests: Vec<Submission>,
+    ) -> Option<(EntryFacts, Evaluated)> {
+        let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
+        // The apply turn may be taken: another thread holds it while it applies a long entry.
+        let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
+        let blocked = || self.overlay.blocked_key_slots(round.window(), &requests).filter(|_| round.is_all_appended());
+        let overlap = turn.and_then(|turn| Some((turn, blocked()?)));
+        if overlap.is_none() && round.await_applied().await.is_none() {
+            reroute(requests);
+            return None;
+        }
+        let (_turn, blocked) = overlap.unzip();
+        self.overlay.begin_entry(round.window(), &state.keyspace);
+        let entry = round.next_entry();
+        let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
+        let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
+        let (allowance, fitting) = (admission.allowance(), admission.begin_fitting(round));
+        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
+        let evaluated = if job.requests.is_empty() {
+            let (done, unlogged, left) = Default::default();
+            let Job { ops, fitting, .. } = job;
+            Some(Evaluated { ops, growth_bytes: 0, done, unlogged, left, has_run_long: false, fitting, loan: None })
+        } else if is_brief && let Some(scratch) = &mut self.overlay.scratch {
+            let evaluated = job.run(&self.state, scratch, None);
+            self.brief_from = evaluated.has_run_long.then(|| Instant::now() + BRIEF_PAUSE);
+            Some(evaluated)
+        } else {
+            Box::pin(self.evaluate_elsewhere(round, admission, job)).await
+        };
+        let Some(mut evaluated) = evaluated else {
+            reroute(planned);
+            return None;
+        };
+        self.plan_all(planned, entry, &mut evaluated);
+        Some((entry, evaluated))
+    }
+
+    fn may_be_brief(&self, requests: &[Submission]) -> bool {
+        // No time passes within a simulation step, so choose at random, or evaluation on another thread would never be
+        // tested.
+        #[cfg(test)]
+        if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(2) {
+            return false;
+        }
+        let mut evaluated = requests.iter().filter(|submission| submission.chunk.is_evaluated()).peekable();
+        evaluated.peek().is_none()
+            || (self.overlay.scratch.is_some()
+                && self.brief_from.is_none_or(|from| from <= Instant::now())
+                && evaluated.clone().all(|submission| submission.chunk.may_be_brief())
+                && evaluated.map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX)
+    }
+
+    /// § Long work runs on another thread, since the group's worker answers heartbeats. If the leadership ends or is
+    /// handed over, a running script is stopped, the requests are routed again, and the result is `None`.
+    async fn evaluate_elsewhere(
+        &mut self,
+        round: &mut Round<'_>,
+        admission: &mut Admission,
+        job: Job,
+    ) -> Option<Evaluated> {
+        let (state, scratch, abandon) = (self.state.clone(), self.overlay.scratch.take(), Abandon::default());
+        let is_abandoned = abandon.0.clone();
+        let mut work = std::pin::pin!(blocking(move || {
+            let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
+            let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
+            (scratch, evaluated)
+        }));
+        let result = round.while_leading(&mut work).await;
+        let is_wanted = result.is_some();
+        let result = match result {
+            Some(result) => result,
+            None => {
+                drop(abandon);
+                work.await
+            }
+        };
+        // Blocking work fails only when the process is ending.
+        let (scratch, evaluated) = result.ok()?;
+        self.overlay.scratch = Some(scratch);
+        let Fitting { peak, lacked, room, .. } = evaluated.fitting;
+        if let Some(lacked) = lacked {
+            // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.
+            let (bytes, hoped_bytes) = (needed_bytes(lacked), room.hoped_bytes());
+            // § The request itself takes a part of the hoped room, so near the end of that room the steps are small.
+            let bytes =
+                (2 * bytes).min(hoped_bytes / 5 * 2).max(bytes + hoped_bytes.saturating_sub(bytes).min(bytes) / 8);
+            admission.waiting.note_lack(Peak::working(bytes.saturating_sub(Peak::default().bytes())));
+        }
+        match if is_wanted { admission.borrow(round, peak).await } else { None } {
+            Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
+            Some((false, _)) if lacked.is_none() => admission.waiting.note_lack(peak),
+            Some((false, _)) | None => (),
+        }
+        let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
+        reroute(evaluated.done.into_iter().chain(unlogged).chain(evaluated.left));
+        None
+    }
+
+    /// Adds the transactions that need no evaluation to the entry.
+    fn plan_all(&self, planned: Vec<Submission>, entry: EntryFacts, evaluated: &mut Evaluated) {
+        let mut bytes = 0;
+        for mut submission in planned.into_iter().filter(|submission| !submission.is_abandoned()) {
+            let owns = |chunk: &Chunk| {
+                op::key_slots_of(chunk.op_bytes()).iter().all(|key_slot| self.state.keyspace.owns(key_slot.slot()))
+            };
+            if bytes >= BATCH_BYTES_MAX {
+                evaluated.left.push(submission);
+            } else if submission.chunk.plan(entry.stamp)
+                && owns(&submission.chunk)
+                && evaluated.fitting.try_add(submission.chunk.op_bytes(), &self.state.keyspace)
+            {
+                bytes += submission.chunk.bytes();
+                evaluated.growth_bytes += growth_bytes(submission.chunk.op_bytes());
+                evaluated.done.push(submission);
+            } else {
+                reroute([submission]);
+            }
+        }
+    }
+}
+
+/// Whether a plain chunk may share an evaluated entry. § Reads, flushes and steps of slot moves may not: a read would
+/// find its bucket busy, and the other two would make all buckets busy.
+fn may_follow_evaluated(chunk: &Chunk) -> bool {
+    chunk.bytes() <= SHARED_BYTES_MAX
+        && !chunk.items.iter().any(|item| matches!(item, Item::Read { .. }))
+        && Outline::all(chunk.op_bytes()).all(|op| !op.concerns_all_keys() && !op.header.code.is_group_wide())
+}
+
+impl Job {
+    /// Without `is_abandoned` the evaluation is a brief one, which nothing can interrupt.
+    fn run(self, state: &GroupState, scratch: &mut Scratch, is_abandoned: Option<&AtomicBool>) -> Evaluated {
+        let (GroupState { keyspace: source, watches, .. }, never) = (state, AtomicBool::new(false));
+        let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
+        let (applied, blocked) = (state.stamp(), &self.blocked[..]);
+        let (allowance, mut fitting) = (self.allowance, self.fitting);
+        let lent = Lent {
+            source,
+            watches,
+            scratch,
+            applied,
+            blocked,
+            is_abandoned,
+            allowance,
+            fitting: &mut fitting,
+            is_brief,
+        };
+        let mut evaluation = Evaluation::new(lent, self.entry, self.ops);
+        let (mut done, mut unlogged, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new(), Vec::new());
+        for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
+            if done.len() + unlogged.len() > 0 && evaluation.is_full() {
+                left.push(submission);
+            } else if let Some(cues) = submission.chunk.evaluate(&mut evaluation) {
+                unlogged.push((submission, cues));
+            } else {
+                done.push(submission);
+            }
+        }
+        let has_run_long = evaluation.has_run_long();
+        let (ops, growth_bytes) = evaluation.finish();
+        Evaluated { ops, growth_bytes, done, unlogged, left, has_run_long, fitting, loan: None }
+    }
+}
+
+impl Drop for Abandon {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}

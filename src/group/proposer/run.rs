@@ -1,0 +1,121 @@
+//! The proposer's loop: collect, evaluate, admit, propose. Hot path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+
+use crate::group::indexing::Indexing;
+use crate::group::memory::Evictor;
+use crate::group::proposal::{Cycle, Submission, reroute};
+use crate::group::proposer::admission::Admission;
+use crate::group::proposer::append::Appender;
+use crate::group::proposer::backlog::Backlog;
+use crate::group::proposer::collect::Collector;
+use crate::group::proposer::evaluate::Evaluator;
+use crate::group::proposer::following::FollowGate;
+use crate::group::proposer::intake::Intake;
+use crate::group::proposer::round::{Round, time_of};
+use crate::group::state_machine::{GroupRaft, GroupState};
+use crate::raft::{GroupLog, Space};
+
+/// How often the group's clock is read while an alarm is set, since that clock can jump.
+const ALARM_CHECK_MS: u64 = 1000;
+
+pub struct Proposer {
+    state: Arc<GroupState>,
+    backlog: Backlog,
+    collector: Collector,
+    following: FollowGate,
+    evaluator: Evaluator,
+    admission: Admission,
+    appender: Appender,
+}
+
+/// What a replica gives to its proposer.
+pub struct ProposerParts {
+    pub state: Arc<GroupState>,
+    pub raft: GroupRaft,
+    pub log: GroupLog,
+    pub indexing: Arc<Indexing>,
+    pub queue: mpsc::Receiver<Submission>,
+    pub intake: watch::Receiver<Intake>,
+    pub space: Arc<Space>,
+    pub cycle: Arc<Cycle>,
+    pub evictor: Evictor,
+}
+
+impl Proposer {
+    pub fn new(parts: ProposerParts) -> Self {
+        let ProposerParts { state, raft, log, indexing, queue, intake, space, cycle, evictor } = parts;
+        Self {
+            backlog: Backlog::new(indexing, evictor.memory.clone(), evictor.account.clone()),
+            collector: Collector::new(queue, intake, cycle.clone()),
+            following: FollowGate::default(),
+            evaluator: Evaluator::new(state.clone()),
+            admission: Admission::new(state.clone(), evictor, space),
+            appender: Appender::new(state.clone(), raft, log, cycle),
+            state,
+        }
+    }
+
+    /// Runs until the group's handle or the intake's sender is dropped.
+    pub async fn run(mut self) {
+        while self.await_work().await {
+            if self.backlog.is_full() {
+                self.appender.close_entry().await;
+                Box::pin(self.backlog.shrinks(&mut self.collector)).await;
+            }
+            self.admission.keep_pace().await;
+            self.admission.waiting.take_ready().into_iter().for_each(|ready| self.collector.put_back(ready));
+            let (mut submissions, turn) = self.collector.collect().await;
+            reroute(submissions.extract_if(.., |submission| self.admission.finds_no_space(submission)));
+            if let Some(turn) = turn {
+                let mut round = Round::new(&self.state, turn, &mut self.collector, &mut self.appender);
+                round.refuse_stray_calls(&mut submissions);
+                // A step gives `None` when the leadership has ended or is being handed over.
+                async {
+                    self.following.propose_fenced(&mut round, &mut submissions).await?;
+                    self.evaluator.propose_requests(&mut round, &mut self.admission, &mut submissions).await?;
+                    let load = self.admission.admit(&mut round, &mut submissions).await?;
+                    round.propose(std::mem::take(&mut submissions), Some(load)).await;
+                    Some(())
+                }
+                .await;
+            }
+            reroute(submissions);
+        }
+        self.state.pending.unknown_all();
+    }
+
+    /// Waits until there may be something to propose. False if the group's handle is dropped.
+    async fn await_work(&mut self) -> bool {
+        loop {
+            self.evaluator.forget_applied();
+            tokio::select! {
+                biased;
+                is_open = self.collector.await_first() => return is_open,
+                // The next entry may hold the attempts of blocked clients alone.
+                () = self.state.waiters.marked.notified() => return true,
+                () = await_alarm(&self.state) => return true,
+                // The next entry may hold evictions alone.
+                () = self.admission.is_pressed() => return true,
+                () = self.admission.waiting.is_due() => return true,
+                () = self.evaluator.may_forget() => (),
+                () = self.appender.entry_expires() => self.appender.close_entry().await,
+            }
+        }
+    }
+}
+
+/// Returns when an alarm for an awaited key is due, after marking that key. Cancel-safe.
+async fn await_alarm(state: &GroupState) {
+    while let Some(at) = state.waiters.next_alarm() {
+        let now = time_of(state).clock;
+        if at <= now {
+            return state.waiters.ring_alarms(now);
+        }
+        tokio::time::sleep(Duration::from_millis(at.as_ms().abs_diff(now.as_ms()).min(ALARM_CHECK_MS))).await;
+    }
+    std::future::pending().await
+}

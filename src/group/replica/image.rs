@@ -1,0 +1,90 @@
+//! Takes an image of a group's data for a backup.
+
+use std::sync::Arc;
+
+use crate::clock::Timestamp;
+use crate::group::replica::handle::Group;
+use crate::group::state_machine::GroupState;
+use crate::keyspace::{Image, ImageKey, ParkedCapture};
+use crate::ledger::TransferGrant;
+use crate::raft::blocking;
+use crate::slot::{Slot, SlotSet};
+
+/// A backup reads its keys twice: to count them, and to encode them.
+const PASS_COUNT: u64 = 2;
+
+/// An image that costs only the records which writers replace before they are visited. Those are visited, and freed,
+/// first. With an [`Image`], one small write would copy a whole sub-table, which no write's peak allows for.
+pub(crate) struct BackupImage {
+    state: Arc<GroupState>,
+    pub slots: SlotSet,
+    stamp: Timestamp,
+    /// One capture for each remaining pass.
+    passes: Vec<ParkedCapture>,
+    grant: TransferGrant,
+}
+
+impl BackupImage {
+    /// Visits every key until `visit` returns `None`. Also `None` if no pass is left.
+    pub fn pass(&mut self, visit: &mut dyn FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
+        let mut capture = self.state.keyspace.resume_capture(self.passes.pop()?);
+        while let Some(export) = capture.next() {
+            self.grant.advance(export.key_count(), capture.kept_bytes());
+            if self.slots.contains(export.key_slot().slot()) {
+                export.live_keys(self.stamp).try_for_each(&mut *visit)?;
+            }
+        }
+        Some(())
+    }
+}
+
+impl Drop for BackupImage {
+    fn drop(&mut self) {
+        self.passes.drain(..).for_each(|parked| drop(self.state.keyspace.resume_capture(parked)));
+    }
+}
+
+impl Group {
+    /// An image of those `wanted` slots that the group serves, or of all slots if it serves them all. `None` unless
+    /// this replica leads, and has all of the snapshot of a Redis that it follows.
+    ///
+    /// § The image holds every write to its slots that was acknowledged before the call, because leadership is
+    /// confirmed first. It is taken between two entries, so it holds all of a transaction or none of it. Applying
+    /// pauses while one pointer per sub-table is copied; reads and heartbeats go on.
+    pub async fn take_image(&self, wanted: SlotSet) -> Option<Image> {
+        self.between_entries(wanted, |state, slots| state.keyspace.image(slots, state.stamp())).await
+    }
+
+    /// Like [`Self::take_image`], within the node's memory limit.
+    pub(crate) async fn take_backup_image(&self, wanted: SlotSet) -> Option<BackupImage> {
+        let ledger = self.memory.ledger.clone();
+        let take = move |state: &Arc<GroupState>, slots| BackupImage {
+            state: state.clone(),
+            slots,
+            stamp: state.stamp(),
+            passes: (0..PASS_COUNT).map(|_| state.keyspace.begin_capture_of_keys(slots).park()).collect(),
+            grant: TransferGrant::new(&ledger, PASS_COUNT * state.keyspace.counters().keys, state.used_bytes()),
+        };
+        self.between_entries(wanted, take).await
+    }
+
+    async fn between_entries<T: Send + 'static>(
+        &self,
+        wanted: SlotSet,
+        take: impl FnOnce(&Arc<GroupState>, SlotSet) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.read_index().await.ok()?;
+        let (_turn, state) = (self.state.apply_turn.acquire().await.ok()?, self.state.clone());
+        if self.lacks_snapshot() {
+            return None;
+        }
+        let take = move || {
+            state.progress.read_outside_installs(|| {
+                let owned: SlotSet = Slot::all().filter(|slot| state.keyspace.owns(*slot)).collect();
+                let slots = owned.iter().filter(|slot| wanted.contains(*slot) || owned == SlotSet::ALL).collect();
+                take(&state, slots)
+            })
+        };
+        blocking(take).await.ok()?
+    }
+}

@@ -1,0 +1,174 @@
+//! Tells a replica's indexer which indexes to keep, and how much memory their backfills get.
+//!
+//! § An index that cannot fit is suspended. It is left out of the cuts, which frees its memory and ends its marks.
+//! Nothing waits for it until it is whole again: no search, write, hand-over or readiness.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::collections::SortedMap;
+use crate::command::Schemas;
+use crate::group::indexing::{
+    Cutter, Definitions, Evictable, IndexId, Obstacle, Phase, Room, Shortfall, Space, Verdict, Wait,
+};
+use crate::group::replica::handle::Group;
+use crate::ledger::{Grant, Part};
+
+pub(super) struct IndexRoom {
+    group: Arc<Group>,
+    /// All indexes at the last cut, and those of them that were not resting.
+    defined: Arc<Definitions>,
+    kept: Arc<Definitions>,
+    /// For each index, the document that it was last refused memory for.
+    obstacles: SortedMap<IndexId, Arc<Obstacle>>,
+    wait: Wait,
+    /// Has a cache evict for an obstacle.
+    wanted: Grant,
+    data_bytes: u64,
+}
+
+impl Group {
+    /// To be called with each version of the node's definitions, from the replica's start on.
+    pub(crate) fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
+        let mut inherited = self.indexing.inherited_id.lock();
+        if inherited.is_none() || (self.indexes_version() < version && !self.has_caught_up()) {
+            *inherited = Some(newest_id.unwrap_or(0));
+        }
+    }
+
+    /// § Whether the index must leave the room to writes, because it is not known to have fitted. An inherited index
+    /// comes before writes instead, or a full node could never build it again.
+    pub(super) fn is_on_trial(&self, id: IndexId, suspended: &SortedMap<IndexId, Phase>) -> bool {
+        suspended.contains_key(&id) || self.indexing.inherited_id.lock().is_some_and(|newest| id.0 > newest)
+    }
+
+    pub(super) fn index_space(&self) -> Space {
+        let memory = &self.memory;
+        let evictable = match memory.policy() {
+            None => Evictable::Nothing,
+            Some(policy) if policy.is_volatile => Evictable::Volatile,
+            Some(_) => Evictable::All,
+        };
+        let used_bytes = memory.used_bytes().saturating_sub(memory.reserved_bytes());
+        Space { balance: memory.ledger.balance(), used_bytes, limit_bytes: memory.limit_bytes(), evictable }
+    }
+}
+
+impl IndexRoom {
+    pub fn new(group: Arc<Group>) -> Self {
+        let (wanted, (defined, kept, obstacles, wait)) =
+            (Grant::new(&group.memory.ledger, Part::Search), Default::default());
+        Self { group, defined, kept, obstacles, wait, wanted, data_bytes: 0 }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.defined.is_empty()
+    }
+
+    /// The indexes of the next cut, and the room of their backfills.
+    pub fn plan(&mut self, cutter: &Cutter, space: &Space) -> (Arc<Definitions>, Room) {
+        let (keyspace, suspended) = (self.group.keyspace(), self.group.indexing.suspended.lock().clone());
+        if std::mem::replace(&mut self.data_bytes, keyspace.bytes()) > self.data_bytes && !suspended.is_empty() {
+            self.group.memory.suspensions.note_shrinking();
+        }
+        // § Where memory is tight, the oldest index is built first and the newest is given up first. At a restart, an
+        // index that was suspended thus cannot take the room of an older index that fitted.
+        let mut queue: Vec<IndexId> = cutter.unfinished().filter(|id| !suspended.contains_key(id)).collect();
+        queue.extend(cutter.unfinished().filter(|id| suspended.contains_key(id)));
+        self.obstacles.retain(|id, one| (queue.contains(id) || suspended.contains_key(id)) && one.stands(keyspace));
+        let first = queue.first().copied();
+        let needed_bytes = first.and_then(|id| self.obstacles.get(&id)).map_or(0, |one| one.needed_bytes);
+        let is_probing = first.is_some_and(|id| suspended.get(&id) == Some(&Phase::Probing));
+        let would_stop_writes = || {
+            let bytes = self.group.indexing.indexes.bytes_to_come(|id| self.group.is_on_trial(*id, &suspended));
+            let node_bytes = bytes.saturating_mul(self.group.memory.replica_count() as u64);
+            space.evictable == Evictable::Nothing && bytes > 0 && space.is_outgrown_by(node_bytes)
+        };
+        let verdict = if space.is_nearly_full(needed_bytes) && (is_probing || would_stop_writes()) {
+            Verdict::GiveUp
+        } else {
+            self.wait.judge(space, needed_bytes, Instant::now())
+        };
+        self.wanted.evict_for(if let Verdict::Wait(bytes) = verdict { bytes } else { 0 });
+        let goes_alone = space.is_tight() || !suspended.is_empty() || !self.obstacles.is_empty();
+        let room = match verdict {
+            Verdict::Go(bytes) => {
+                // If the document is refused again, the cut says so.
+                self.obstacles.retain(|id, _| Some(*id) != first);
+                first.filter(|_| goes_alone).map_or(Room::Bytes(bytes), |id| Room::Only(id, bytes))
+            }
+            Verdict::Wait(_) => {
+                if first.is_some() && (needed_bytes > 0 || space.balance.is_low()) {
+                    self.group.memory.ledger.note_awaited();
+                }
+                Room::Awaited
+            }
+            Verdict::GiveUp => {
+                self.give_up(&queue, needed_bytes, space);
+                Room::Awaited
+            }
+        };
+        self.follow_suspensions(suspended, space);
+        (self.kept.clone(), room)
+    }
+
+    /// Notes a cut in which no backfill stood still for lack of room, or in which documents were refused.
+    pub fn note_attempt(&mut self, shortfalls: Vec<Shortfall>, space: &Space) {
+        if shortfalls.is_empty() && !space.is_overfull() {
+            self.wait = Wait::default();
+        }
+        for Shortfall { id, obstacle, .. } in shortfalls {
+            // A small write that is refused meanwhile must not hide a large document.
+            let known_bytes = self.obstacles.get(&id).map_or(0, |known| known.needed_bytes);
+            self.obstacles.extend(obstacle.filter(|one| one.needed_bytes > known_bytes).map(|one| (id, Arc::new(one))));
+        }
+    }
+
+    /// Suspends one index on the whole node. `needed_bytes` is for the obstacle of the first in the queue.
+    fn give_up(&mut self, queue: &[IndexId], needed_bytes: u64, space: &Space) {
+        let is_for_document = needed_bytes > space.balance.working_bytes / 8;
+        let has_memory =
+            |id: &&IndexId| self.group.indexing.indexes.status(**id).is_some_and(|one| one.stats.documents > 0);
+        let chosen = if is_for_document { queue.first() } else { queue.last() };
+        if let Some(id) = chosen.or_else(|| self.kept.keys().rfind(has_memory).filter(|_| space.is_overfull())) {
+            let obstacle = self.obstacles.get(id).filter(|_| is_for_document);
+            self.group.memory.suspensions.suspend(*id, obstacle, space, Instant::now());
+        }
+    }
+
+    /// Brings the replica in line with the node's suspensions, and with the definitions.
+    fn follow_suspensions(&mut self, before: SortedMap<IndexId, Phase>, space: &Space) {
+        let (indexing, suspensions, group) = (&self.group.indexing, &self.group.memory.suspensions, self.group.id().0);
+        let (defined, mut suspended) = (indexing.definitions.lock().1.clone(), SortedMap::new());
+        for (id, phase) in suspensions.phases(space, Instant::now()) {
+            let Some(definition) = defined.get(&id) else {
+                if self.defined.contains_key(&id) {
+                    suspensions.forget(id);
+                }
+                continue;
+            };
+            let (index, status) = (definition.name.escape_ascii(), indexing.indexes.status(id));
+            if phase == Phase::Resting && before.get(&id) != Some(&phase) {
+                let freed_bytes = status.map_or(0, |status| status.bytes);
+                suspensions.note_freed(id, freed_bytes);
+                self.wait = Wait::default();
+                tracing::warn!(group, %index, freed_bytes, "suspended a search index that does not fit in memory");
+            } else if !before.contains_key(&id) {
+                continue;
+            } else if status.is_some_and(|status| status.stale_bucket_count() == 0) {
+                tracing::info!(group, %index, "resumed a search index");
+                continue;
+            }
+            suspended.insert(id, phase);
+        }
+        if suspended != before || !Arc::ptr_eq(&defined, &self.defined) {
+            let kept = defined.iter().filter(|(id, _)| suspended.get(id) != Some(&Phase::Resting));
+            self.kept = Arc::new(kept.map(|(id, definition)| (*id, definition.clone())).collect());
+            let served = defined.iter().filter(|(id, _)| !suspended.contains_key(id));
+            let schemas: Schemas = served.map(|(_, definition)| definition.clone()).collect();
+            self.group.keyspace().set_schemas(if schemas.is_empty() { None } else { Some(Arc::new(schemas)) });
+            (self.defined, *indexing.suspended.lock()) = (defined, suspended);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The indexer: the task that keeps a replica's search indexes (`group/indexing/`).
+//!
+//! Every replica has one, so that a new leader can answer searches at once. Without an index it sleeps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::until_tick;
+use crate::group::indexing::{Cut, Cutter, Definitions, Evictable, Purse, Sizes, Space, Upkept, backlog_bytes_max};
+use crate::group::replica::handle::Group;
+use crate::group::replica::index_room::IndexRoom;
+use crate::raft::{blocking, failpoints};
+
+const TICK: Duration = Duration::from_millis(100);
+/// How long writes gather for one cut, unless a search or the proposer waits for them.
+const GATHERING: Duration = Duration::from_millis(5);
+/// What a cut extracts ahead takes at most this part of the free memory. The rest is for the indexes' entries.
+const AHEAD_PART: usize = 4;
+
+struct Indexer {
+    group: Arc<Group>,
+    cutter: Cutter,
+    room: IndexRoom,
+}
+
+/// Runs until it is aborted with its group, or the runtime shuts down.
+pub(super) async fn keep_indexes(group: Arc<Group>) {
+    let indexer = Indexer { group: group.clone(), cutter: Cutter::default(), room: IndexRoom::new(group.clone()) };
+    tokio::select! {
+        biased;
+        _ = indexer.run() => (),
+        () = keep_graphs(&group) => (),
+    }
+}
+
+/// Links and sweeps vectors beside the cuts, so that neither can starve the other.
+async fn keep_graphs(group: &Group) {
+    loop {
+        group.indexing.upkeep_due.notified().await;
+        let (shared, memory) = (group.indexing.clone(), Purse::empty(&group.memory.ledger));
+        let Ok(Upkept { has_worked, lacks_memory }) = blocking(move || shared.indexes.keep_up(&memory)).await else {
+            return;
+        };
+        if lacks_memory && !has_worked {
+            tokio::time::sleep(TICK).await;
+        }
+        if has_worked || lacks_memory {
+            group.indexing.upkeep_due.notify_one();
+        }
+    }
+}
+
+impl Indexer {
+    async fn run(mut self) -> Option<()> {
+        let (state, indexing) = (self.group.state.clone(), self.group.indexing.clone());
+        loop {
+            while self.cutter.is_idle() && self.room.is_idle() && indexing.definitions.lock().1.is_empty() {
+                indexing.cut_wanted.notified().await;
+            }
+            let applied = state.progress.next_applied();
+            let space = self.group.index_space();
+            state.keyspace.limit_index_backlog(space.backlog_bytes_max() as usize);
+            let cut = self.take_cut(&space).await?;
+            indexing.cut_taken.notify_one();
+            let (has_more, data_bytes, is_change) =
+                (cut.has_more, cut.data_bytes, indexing.indexes.is_changed_by(&cut));
+            let (is_starved, mut shortfalls) = (cut.is_starved, Vec::new());
+            if is_change {
+                failpoints::before("index", self.group.id().0).await;
+                let (shared, memory) = (indexing.clone(), Purse::new(&self.group.memory.ledger));
+                let ahead_bytes = usize::try_from(space.balance.free_bytes).unwrap_or(0) / AHEAD_PART;
+                shortfalls = blocking(move || shared.indexes.enter(cut, &memory, ahead_bytes)).await.ok()?;
+                shortfalls.iter().for_each(|shortfall| self.cutter.defer(shortfall));
+                indexing.cut_entered.notify_waiters();
+                indexing.upkeep_due.notify_one();
+            }
+            // Defragmentation marks keys without an entry, and waits for the cuts.
+            let may_be_marked = is_change && shortfalls.is_empty();
+            let has_more = has_more && shortfalls.is_empty();
+            if !is_starved || !shortfalls.is_empty() {
+                self.room.note_attempt(shortfalls, &space);
+            }
+            state.index_footprint.note(self.sizes(data_bytes, &space));
+            if is_change && self.group.memory.is_active() {
+                self.group.memory.refresh();
+            }
+            if has_more {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let gathered = async {
+                if !may_be_marked {
+                    let _ = tokio::time::timeout(until_tick(TICK), applied).await;
+                }
+                tokio::time::sleep(GATHERING).await;
+            };
+            tokio::select! {
+                biased;
+                () = indexing.cut_wanted.notified() => (),
+                () = gathered => (),
+            }
+        }
+    }
+
+    /// § A cut is taken between two entries, and outside the install of a snapshot. During an install, and during the
+    /// replay at the start, the buckets are of different ages. The replica then has no indexes, which also frees the
+    /// records that an install replaces.
+    async fn take_cut(&mut self, space: &Space) -> Option<Cut> {
+        let state = &self.group.state;
+        let _turn = state.apply_turn.acquire().await.ok()?;
+        let (definitions, room) = self.room.plan(&self.cutter, space);
+        let mut take = |definitions: &Definitions| self.cutter.take(&state.keyspace, definitions, state.stamp(), room);
+        let cut = state.has_replayed().then(|| state.progress.read_outside_installs(|| take(&definitions))).flatten();
+        Some(cut.unwrap_or_else(|| take(&Definitions::new())))
+    }
+
+    /// § Unless any key may be evicted, the room that a backfill still needs counts as used. Writes would take it
+    /// otherwise, and the index of a full node could never be built again. An index on trial gets no such room.
+    fn sizes(&self, data_bytes: u64, space: &Space) -> Sizes {
+        let (indexes, suspended) = (&self.group.indexing.indexes, self.group.indexing.suspended.lock().clone());
+        let backlog_bytes_max = backlog_bytes_max(space.limit_bytes);
+        let sizes = Sizes { index_bytes: indexes.bytes(), reserved_bytes: 0, data_bytes, backlog_bytes_max };
+        let may_refuse = space.evictable != Evictable::All && (space.limit_bytes > 0 || space.is_tight());
+        if may_refuse {
+            sizes.reserving(indexes.bytes_to_come(|id| !self.group.is_on_trial(*id, &suspended)))
+        } else {
+            sizes
+        }
+    }
+}

@@ -1,0 +1,390 @@
+//! A replica's background work: founding the group, expiring keys, freeing flushed keys, and taking the snapshots that
+//! let the log be purged.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::clock::until_tick;
+use crate::cluster::GroupId;
+use crate::command::{OpCode, plan_expire_due};
+use crate::config::Storage;
+use crate::group::proposal::{Chunk, ChunkOutcome};
+use crate::group::replica::handle::Group;
+use crate::group::state_machine::Applied;
+use crate::keyspace::{DueKey, FIELDS_PER_STEP, Keyspace};
+use crate::ledger::{Grant, Part};
+use crate::protocol::Protocol;
+use crate::raft::log::{GroupLog, Space};
+use crate::raft::snapshot::LogSize;
+use crate::slot::{KeySlot, Slot};
+
+const TICK: Duration = Duration::from_millis(100);
+const REPLAY_POLL: Duration = Duration::from_millis(20);
+/// A group that has logged nothing for this long logs its time.
+const STAMP_INTERVAL_MS: i64 = 10_000;
+/// Limit on the due keys that a group proposes per tick. If a tick reaches the limit, the next tick follows at once.
+const DUE_KEYS_MAX: usize = 1024;
+/// Limit on the due hash fields that a group proposes per tick.
+const DUE_FIELDS_MAX: usize = 8 * FIELDS_PER_STEP;
+/// Sub-tables (of at most 1,000 keys each) that are freed before yielding to other tasks.
+const TABLES_FREED_AT_ONCE: usize = 4;
+/// Entries purged at a time: openraft's core frees them, and must not be held up for long.
+pub const ENTRIES_PURGED_AT_ONCE: usize = 16 * 1024;
+
+/// Each voter takes its snapshot earlier than the previous voter, by `log_bytes_max` divided by this, so that a group's
+/// replicas do not keep writing snapshots at the same time. A few such steps are enough.
+const EARLIER_PART: u64 = 8;
+const EARLIER_STEPS: u64 = 4;
+/// A threshold that follows the data is staggered upwards instead, so that no replica writes more snapshot than log.
+const LATER_PART: u64 = 16;
+
+/// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. This many bytes of that work
+/// count as one byte of log towards the next snapshot, because they take about as long to replay.
+const COMPUTED_BYTES_PER_LOG_BYTE: u64 = 16;
+
+/// A replay holds a stub of about 70 bytes for each entry (`raft/log/committed.rs`). So a snapshot is also due after
+/// this many entries, however small, or after one entry for each `DATA_BYTES_PER_ENTRY` of a larger group.
+const REPLAYED_ENTRIES_MAX: u64 = 400_000;
+const DATA_BYTES_PER_ENTRY: u64 = 2048;
+/// On a node that is over half full, the stubs and the logs' indexes must fit into the working room. Each entry to
+/// replay gets this much of that room, but a replica may always have `REPLAYED_ENTRIES_MIN`.
+const WORKING_BYTES_PER_ENTRY: u64 = 384;
+const REPLAYED_ENTRIES_MIN: u64 = 10_000;
+
+/// The slots a group was founded with.
+pub type FoundingSlots = Arc<dyn Fn(GroupId) -> Vec<Slot> + Send + Sync>;
+
+pub struct Upkeep {
+    pub group: Arc<Group>,
+    pub log: GroupLog,
+    pub founding_slots: FoundingSlots,
+    /// The least threshold; see [`LogBounds`].
+    pub log_bytes_max: u64,
+    pub space: Arc<Space>,
+    /// Entries below this index are no longer sent to followers.
+    pub floor: watch::Sender<u64>,
+    /// A log in memory is purged by `trimming.rs` instead.
+    pub storage: Storage,
+}
+
+/// The newest snapshot that was noticed, and the keyspace's count of computed bytes at that time.
+#[derive(Default)]
+struct Covered {
+    index: Option<u64>,
+    computed_bytes: u64,
+    /// The data's largest size since that snapshot began, and since the next one was asked for.
+    data_bytes_max: u64,
+    next_bytes_max: Option<u64>,
+}
+
+/// The sizes that bound a replica's log on disk. Its *threshold* is the larger of the first two.
+///
+/// § The snapshot and both purge bounds follow the same threshold. With bounds of a smaller threshold, a log that is
+/// not even due for a snapshot would count as too long, and lagging followers would be cut off.
+#[derive(Debug, Clone, Copy)]
+struct LogBounds {
+    log_bytes_max: u64,
+    /// See `raft/snapshot/threshold.rs`.
+    by_data_bytes: u64,
+    data_bytes: u64,
+    /// How many entries to replay the node's memory allows.
+    entries_in_room: u64,
+}
+
+impl LogBounds {
+    fn threshold(self) -> u64 {
+        self.log_bytes_max.max(self.by_data_bytes)
+    }
+
+    /// How many bytes the replica logs between two snapshots, if `before` voters have lower ids.
+    fn snapshot_at(self, before: u64) -> u64 {
+        let steps = before.min(EARLIER_STEPS);
+        let by_limit = self.log_bytes_max - self.log_bytes_max / EARLIER_PART * steps;
+        by_limit.max(self.by_data_bytes.saturating_add(self.by_data_bytes / LATER_PART * steps))
+    }
+
+    /// How many entries the replica logs between two snapshots at most, staggered like `snapshot_at`.
+    fn entries_max(self, before: u64) -> u64 {
+        let count = REPLAYED_ENTRIES_MAX.max(self.data_bytes / DATA_BYTES_PER_ENTRY).min(self.entries_in_room);
+        count + count / LATER_PART * before.min(EARLIER_STEPS)
+    }
+
+    /// Bytes of covered entries that are kept for followers that were briefly away. A follower that is further behind
+    /// is sent the snapshot.
+    fn kept(self) -> u64 {
+        self.threshold() / 2
+    }
+
+    /// The size above which the log is purged even of entries that are being sent to a follower.
+    fn full(self) -> u64 {
+        self.threshold().max(self.data_bytes).saturating_mul(2)
+    }
+
+    /// Like `full`, while a snapshot is being sent. The larger the snapshot, the more is logged meanwhile, and that
+    /// comes on top of a log that has grown with the threshold.
+    fn full_while_sending(self) -> u64 {
+        let grown = self.threshold() - self.log_bytes_max;
+        self.log_bytes_max.max(self.data_bytes).saturating_add(grown).saturating_mul(2)
+    }
+}
+
+impl Group {
+    /// Has the upkeep take a snapshot of all that is applied, however short the log is.
+    pub(crate) fn request_snapshot(&self) {
+        let applied = self.state().applied().log_id.map_or(0, |log_id| log_id.index);
+        self.snapshot_wanted.fetch_max(applied, Ordering::Relaxed);
+    }
+
+    /// Whether a requested snapshot is not complete yet.
+    pub(crate) fn owes_snapshot(&self) -> bool {
+        self.log.snapshot_index().unwrap_or(0) < self.snapshot_wanted.load(Ordering::Relaxed)
+    }
+}
+
+impl Upkeep {
+    /// Runs until it is aborted with its group.
+    pub async fn run(self) {
+        let mut resume = KeySlot::new(0).expect("0 is a key slot");
+        let mut covered = Covered::default();
+        let mut log_memory = Grant::new(&self.group.memory.ledger, Part::Log);
+        loop {
+            // § Found the group even when disk space is short, because a group without its slots cannot even answer
+            // reads.
+            if self.group.leads() {
+                self.found().await;
+            }
+            // When disk space is short, keep the rest of it for requests that clients wait for.
+            let more_due = if self.group.leads() && !self.group.refuses_writes() {
+                self.stamp().await;
+                !self.group.is_following() && self.expire(&mut resume).await
+            } else {
+                false
+            };
+            if self.storage == Storage::Disk {
+                let bounds = self.update_bounds();
+                self.snapshot(bounds, &mut covered).await;
+                self.purge(bounds).await;
+                self.give_way_to_install().await;
+                log_memory.record(self.log.resident_bytes());
+            }
+            self.group.state().room.forget_measurement();
+            free_flushed(self.group.keyspace()).await;
+            if !more_due {
+                tokio::time::sleep(until_tick(TICK)).await;
+            }
+        }
+    }
+
+    /// Gives a new group its slots. The first leader does this with an ordinary logged op.
+    async fn found(&self) {
+        if self.group.state().applied().founded {
+            return;
+        }
+        let mut chunk = Chunk::new(Protocol::Resp2);
+        let slots = (self.founding_slots)(self.group.id());
+        chunk.push_found(slots.into_iter());
+        // Whatever the outcome, the next tick looks again.
+        let _ = self.group.submit(chunk).await;
+    }
+
+    /// Logs the time if the group has been quiet. § A replica that was away and may lead next must learn the group's
+    /// time from an entry that reaches it promptly, and a quiet group has few entries.
+    async fn stamp(&self) {
+        let time = self.group.time();
+        // Before the first entry there is no stamp yet.
+        if time.clock.as_ms().saturating_sub(time.stamp.as_ms()) > STAMP_INTERVAL_MS {
+            self.group.stamp().await;
+        }
+    }
+
+    /// Proposes the deletion of due keys, and returns true if there may be more. § Only a logged op deletes a due key.
+    async fn expire(&self, resume: &mut KeySlot) -> bool {
+        let clock = self.group.time().clock;
+        let mut due = Vec::new();
+        self.group.keyspace().collect_due_keys(clock, DUE_KEYS_MAX, resume, &mut due);
+        if due.is_empty() {
+            return false;
+        }
+        let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX, 0);
+        let mut chunk = self.group.new_chunk(Protocol::Resp2);
+        let code = if chunk.level >= OpCode::EXPIRE_STEP.level() { OpCode::EXPIRE_STEP } else { OpCode::EXPIRE_DUE };
+        for DueKey { key_slot, database, key } in due {
+            chunk.database = database;
+            let fields = self.group.keyspace().due_field_count(&key, database, clock).min(DUE_FIELDS_MAX);
+            for _ in 0..fields.div_ceil(FIELDS_PER_STEP).max(1) {
+                chunk.push_silent(code, key_slot, |op| plan_expire_due([&key[..]], op));
+            }
+            field_count += fields;
+            if field_count >= DUE_FIELDS_MAX {
+                // Resume after this key slot, so that other keys get a turn between two steps of a large hash.
+                (more, *resume) = (true, KeySlot::new(key_slot.get() + 1).unwrap_or(*resume));
+                break;
+            }
+        }
+        // Report more work only after a commit. Without a quorum the same keys would be found again at once.
+        matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more
+    }
+
+    /// Ends a wait for memory that holds up a received snapshot. § Only openraft knows that it will install the
+    /// snapshot. A snapshot that was built here ends with an applied entry, and so changes nothing.
+    async fn give_way_to_install(&self) {
+        if self.group.state().is_short_of_memory()
+            && let Ok(Some(last)) = self.group.raft().with_raft_state(|state| state.snapshot_meta.last_log_id).await
+        {
+            self.group.state().refilled.expect_install(last);
+        }
+    }
+
+    fn update_bounds(&self) -> LogBounds {
+        let (threshold, data_bytes) = (&self.group.state().snapshot_threshold, self.group.keyspace().counters().bytes);
+        threshold.update(data_bytes, LogSize { bytes: self.log.bytes(), entry_count: self.log.entry_count() });
+        let memory = &self.group.memory;
+        let entries_in_room = if memory.used_bytes() > memory.ledger.limit_bytes() / 2 {
+            let share_bytes = memory.ledger.working_bytes() / memory.replica_count().max(1) as u64;
+            (share_bytes / WORKING_BYTES_PER_ENTRY).max(REPLAYED_ENTRIES_MIN)
+        } else {
+            u64::MAX
+        };
+        LogBounds { log_bytes_max: self.log_bytes_max, by_data_bytes: threshold.bytes(), data_bytes, entries_in_room }
+    }
+
+    async fn snapshot(&self, bounds: LogBounds, covered: &mut Covered) {
+        self.group.state().metrics.log_bytes.set(self.log.bytes() as f64);
+        let Applied { log_id, membership, .. } = self.group.state().applied();
+        let Some(applied) = log_id else { return };
+        let before = membership.voter_ids().filter(|voter| *voter < self.group.replica().0).count();
+        let log_bytes_wanted = bounds.snapshot_at(before as u64);
+        let (index, computed_bytes) = (self.log.snapshot_index(), self.group.keyspace().computed_bytes());
+        if index != covered.index {
+            let data_bytes_max = covered.next_bytes_max.unwrap_or(0);
+            *covered = Covered { index, computed_bytes, data_bytes_max, next_bytes_max: None };
+        }
+        covered.data_bytes_max = covered.data_bytes_max.max(bounds.data_bytes);
+        covered.next_bytes_max = covered.next_bytes_max.map(|bytes| bytes.max(bounds.data_bytes));
+        let has_shrunk = self.group.memory.catch_up.wants_snapshot(self.group.state(), covered.data_bytes_max);
+        let replay_bytes =
+            self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
+        let has_many_entries = applied.index.saturating_sub(index.unwrap_or(0)) >= bounds.entries_max(before as u64);
+        let is_due = replay_bytes >= log_bytes_wanted || has_many_entries || has_shrunk || self.group.owes_snapshot();
+        if index >= Some(applied.index) || !is_due || self.space.is_short() {
+            return;
+        }
+        covered.next_bytes_max.get_or_insert(bounds.data_bytes);
+        // openraft drops this request while it is building a snapshot. The next tick asks again.
+        let _ = self.group.raft().trigger().snapshot().await;
+    }
+
+    /// Purges the entries that a snapshot covers. openraft's own policy would keep a number of entries, whatever their
+    /// size.
+    async fn purge(&self, bounds: LogBounds) {
+        // § Keep no covered entries when space is short, since the log alone may have filled the disk.
+        let is_short = self.space.is_short();
+        let entry_bytes = self.log.bytes() / self.log.entry_count().max(1);
+        let kept = if is_short { 0 } else { bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4)) };
+        let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
+        let mut bytes_max = if is_short { self.log_bytes_max.saturating_mul(2) } else { bounds.full() };
+        // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
+        // another.
+        if !is_short && let Some(held) = self.group.acks.held() {
+            bytes_max = bounds.full_while_sending();
+            if self.log.bytes() <= bytes_max {
+                index = index.min(held);
+            }
+        }
+        // openraft postpones the purge while it sends these entries to a follower. The next tick asks again.
+        let _ = self.group.raft().trigger().purge_log(index).await;
+        if self.log.bytes() > bytes_max {
+            self.floor.send_replace(index + 1);
+        }
+    }
+}
+
+/// Tells the node's memory accounts of applied entries, so that the leaders here see at once when another group has
+/// grown. Runs until it is aborted with its group.
+pub async fn keep_account(group: Arc<Group>) {
+    let (memory, state) = (&group.memory, group.state());
+    if group.account.is_replaying.load(Ordering::Relaxed) {
+        while !state.has_replayed() || !(group.leads() || group.has_caught_up()) {
+            tokio::time::sleep(REPLAY_POLL).await;
+        }
+        // § Reads are not logged, so after a replay the most-read keys would look the oldest.
+        state.keyspace.forget_recency();
+        memory.refresh();
+        group.account.is_replaying.store(false, Ordering::Relaxed);
+    }
+    loop {
+        if memory.is_active() {
+            state.entries_applied.notified().await;
+            memory.refresh();
+        } else {
+            tokio::time::sleep(until_tick(TICK)).await;
+        }
+    }
+}
+
+/// § Frees flushed keys in steps, outside the locks, and yields between steps, because millions of keys take seconds to
+/// free.
+async fn free_flushed(keyspace: &Keyspace) {
+    while keyspace.reclaim(TABLES_FREED_AT_ONCE) {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::{self, HashSecret, Position, SlotState, Value};
+
+    fn bounds_of(by_data_bytes: u64) -> LogBounds {
+        LogBounds { log_bytes_max: 800, by_data_bytes, data_bytes: by_data_bytes, entries_in_room: u64::MAX }
+    }
+
+    #[test]
+    fn a_groups_replicas_want_their_snapshots_at_different_bytes() {
+        assert_eq!([0, 1, 2].map(|before| bounds_of(0).snapshot_at(before)), [800, 700, 600]);
+        assert_eq!([0, 1, 2].map(|before| bounds_of(1600).snapshot_at(before)), [1600, 1700, 1800]);
+        let largest = LogBounds { log_bytes_max: u64::MAX, ..bounds_of(0) };
+        assert_eq!(largest.snapshot_at(u64::MAX), u64::MAX / 2 + 4, "never at nothing");
+    }
+
+    #[test]
+    fn the_entries_to_replay_are_limited_in_proportion_to_the_data() {
+        assert_eq!([0, 1, 9].map(|before| bounds_of(0).entries_max(before)), [400_000, 425_000, 500_000]);
+        assert_eq!(bounds_of(8 << 30).entries_max(0), 4 << 20);
+        assert_eq!(LogBounds { entries_in_room: 90_000, ..bounds_of(0) }.entries_max(0), 90_000);
+    }
+
+    #[test]
+    fn the_purge_bounds_follow_the_threshold() {
+        assert_eq!([0, 800, 9600].map(|bytes| bounds_of(bytes).kept()), [400, 400, 4800]);
+        for bounds in [0, 700, 800, 1000, 9600, 1 << 40].map(bounds_of) {
+            let when_due = (0..7).map(|before| bounds.kept() + bounds.snapshot_at(before)).max().unwrap();
+            assert!(when_due < bounds.full() && bounds.full() == 2 * bounds.threshold(), "{bounds:?}");
+            let while_sending = bounds.full_while_sending() - when_due;
+            assert!(while_sending + 2 * bounds.log_bytes_max >= 2 * bounds.data_bytes, "{bounds:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn flushed_keys_are_freed_in_steps() {
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"{t}");
+        keyspace.set_state(key_slot.slot(), SlotState::Owned);
+        for number in 0..20_000u32 {
+            let key = format!("{{t}}{number}");
+            let position = Position { index: u64::from(number) + 1, op: 0 };
+            let applied = keyspace.apply(key_slot, position, |bucket| {
+                bucket.insert(key.as_bytes(), Value::Slice(b"v"), None);
+            });
+            assert!(matches!(applied, keyspace::Applied::Done(())));
+        }
+        keyspace.flush(key_slot, Position { index: 30_000, op: 0 });
+        let mut freeing = std::pin::pin!(free_flushed(&keyspace));
+        assert!(futures_util::poll!(&mut freeing).is_pending(), "others get their turn in between");
+        freeing.await;
+        assert!(!keyspace.reclaim(1), "nothing is left");
+    }
+}

@@ -1,0 +1,455 @@
+//! Applying a data group's entries, and answering the chunks proposed here. Hot path.
+//!
+//! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends
+//! the process (see `node.rs`): a replica that may have diverged must stop.
+
+mod marked;
+#[cfg(test)]
+mod run_tests;
+
+use std::io;
+
+use bytes::Bytes;
+use openraft::EntryPayload;
+
+use crate::clock::Timestamp;
+use crate::command::op::{self, DecodeError, EntryFacts, Op};
+use crate::command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError};
+use crate::group::outcomes::{Awaited, CallOutcome, Marker};
+use crate::group::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
+use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::observer::Report;
+use crate::group::state_machine::{following, group_op};
+use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
+use crate::planted::{self, Bug};
+use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
+use crate::raft::batch::{self, BatchKind};
+use crate::raft::log::{READ_BYTES_MAX, ReplicaMarks};
+use crate::raft::{Batch, Entry, LogId, StoredMembership};
+
+/// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
+/// apply, while leaders on the same thread have heartbeats to send and clients to serve.
+pub const APPLIED_AT_ONCE: usize = 1000;
+/// When work is measured in ops, this many bytes count as one op.
+const BYTES_PER_OP: usize = 4096;
+/// Space reserved for each reply, which is enough for OK and for most integers.
+const USUAL_REPLY_BYTES: usize = 12;
+/// Only a transaction or a script makes an entry with more ops than this.
+const USUAL_OPS_MAX: u32 = 8192;
+/// Limit on the bytes that one chunk's replies copy. Reads stop well below it. A pop cannot be refused for the size of
+/// its reply, so a connection that pops more at once is closed.
+const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
+/// § The replies of pops are at most a few times the size of the data. A chunk whose replies exceed that by this margin
+/// is repeating large elements in a way that `command/listing.rs` did not foresee. Its connection is closed too, so
+/// that the node survives.
+const REPEATED_BYTES_MAX: usize = 256 << 20;
+const REPLY_BYTES_PER_STORED_BYTE: usize = 4;
+
+/// The most work that the entry may take beyond what its size suggests, in ops.
+pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => extra_ops_of_batch(state, batch),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
+    let Ok((header, ops)) = batch::decode(batch) else { return 0 };
+    // Even a look at each op of a huge transaction would hold up heartbeats.
+    if state.keyspace.has_much_garbage() || header.count > USUAL_OPS_MAX {
+        return usize::MAX;
+    }
+    match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {
+        // Looking up the keys of such an entry would itself take long.
+        many if many > APPLIED_AT_ONCE => many,
+        few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
+    }
+}
+
+/// Where a batch that is applied directly will lie in its entry; see `direct.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::group) struct EntryPlace {
+    pub log_id: LogId,
+    /// The entry's sequence number. The batch's own number only identifies its pending chunks.
+    pub seq: u64,
+    pub first_op: u32,
+}
+
+/// Applies a batch of this leader as a part of an entry. The entry counts as applied from its first part on.
+pub(super) fn apply_part(state: &GroupState, place: EntryPlace, batch: &Batch) -> io::Result<()> {
+    state.progress.begin(place.log_id);
+    apply_batch(state, place.log_id, batch, Some(place))?;
+    state.update_applied(|applied| applied.log_id = Some(place.log_id));
+    Ok(())
+}
+
+/// Applies an entry, and returns the work that it took, measured in ops.
+pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
+    let (leader, mut ops) = (entry.log_id.leader_id, 1);
+    state.progress.begin(entry.log_id);
+    match &entry.payload {
+        EntryPayload::Blank => state.pending.discard_older(leader),
+        EntryPayload::Membership(membership) => {
+            state.pending.discard_older(leader);
+            let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
+            state.apply_membership(stored);
+        }
+        EntryPayload::Normal(batch) => {
+            let count = match &state.marks {
+                Some(marks) if marks.wants(entry.log_id.index, batch.0.len()) => {
+                    apply_under_mark(state, marks, entry.log_id, batch)?
+                }
+                Some(_) | None => apply_batch(state, entry.log_id, batch, None)?,
+            };
+            ops = count as usize + batch.0.len() / BYTES_PER_OP;
+        }
+    }
+    #[cfg(test)]
+    state.witness(entry.log_id, if let EntryPayload::Normal(batch) = &entry.payload { Some(batch) } else { None });
+    let mut new_leader = false;
+    state.update_applied(|applied| {
+        new_leader = applied.log_id.map(|log_id| log_id.leader_id) != Some(leader);
+        applied.log_id = Some(entry.log_id);
+    });
+    if new_leader {
+        state.leader_applied.notify_one();
+    }
+    Ok(ops)
+}
+
+/// Like [`apply_batch`], and leaves a mark for the next start if the process dies meanwhile.
+#[cold]
+fn apply_under_mark(state: &GroupState, marks: &ReplicaMarks, log_id: LogId, batch: &Batch) -> io::Result<u32> {
+    let (header, _) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
+    let marked = marks.begin(log_id.index, header.stamp);
+    let count = apply_batch(state, log_id, batch, None)?;
+    let committed_index = state.heard_commit.lock().map_or(0, |committed| committed.index);
+    marked.end(committed_index);
+    Ok(count)
+}
+
+/// Applies a batch, which is a whole entry unless it has a `place`, and returns the number of its ops.
+fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<EntryPlace>) -> io::Result<u32> {
+    let (header, body) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
+    if header.kind == BatchKind::Meta {
+        return Err(corrupt(log_id, &"a meta op in a data group's log"));
+    }
+    state.note_level(header.level);
+    let stamp = state.advance_stamp(log_id.index, header.stamp);
+    state.outcomes.expire(stamp);
+    let own = if header.origin == state.origin {
+        state.pending.take_applied(log_id.leader_id, header.seq)
+    } else {
+        state.pending.discard_older(log_id.leader_id);
+        None
+    };
+    let (seq, first_op) = place.map_or((header.seq, 0), |place| (place.seq, place.first_op));
+    let mut isolation = (header.kind == BatchKind::Isolated).then(|| {
+        let (mut key_slots, first) = (op::key_slots_of(&body), Position { index: log_id.index, op: first_op });
+        Outline::all(&body).for_each(|op| op.add_linked(&state.keyspace, first, &mut key_slots));
+        state.keyspace.isolate(key_slots)
+    });
+    let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level }, body);
+    (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
+    entry_run.is_own = own.is_some();
+    entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
+    match own {
+        Some(entry) => {
+            let commit_time = entry.proposed.elapsed();
+            state.metrics.commit_seconds.record(commit_time);
+            crate::metrics::COMMIT_TIMES.record(commit_time);
+            for submission in entry.submissions {
+                // End the isolation before the attempts of blocked clients, which come after all transactions and may
+                // be reads.
+                drop(isolation.take_if(|_| submission.chunk.waiter.is_some()));
+                entry_run.answer(submission).map_err(|error| corrupt(log_id, &error))?;
+            }
+            // § The leader goes by its chunks and the followers by the header. Both must apply the same ops.
+            assert_eq!(entry_run.next_op - first_op, header.count, "the chunks of entry {log_id} differ from its ops");
+        }
+        None => {
+            let mut markers = batch::markers_of(batch).map_err(|error| corrupt(log_id, &error))?;
+            while !markers.is_empty() {
+                let marker = Marker::take(&mut markers).map_err(|error| corrupt(log_id, &error))?;
+                entry_run.apply_marked(marker).map_err(|error| corrupt(log_id, &error))?;
+            }
+            entry_run.apply_until(header.count).map_err(|error| corrupt(log_id, &error))?;
+        }
+    }
+    Ok(header.count)
+}
+
+/// Copies an op's body, outside the bucket's lock, unless the op is nearly all of an entry that is sent alone. A large
+/// value is stored as a slice of its op, and would otherwise keep the whole entry in memory, or on a follower the whole
+/// message.
+#[cold]
+fn unpinned(body: Bytes, entry_bytes: usize) -> Bytes {
+    let is_alone = body.len() as u64 >= READ_BYTES_MAX && entry_bytes - body.len() <= body.len() / 16;
+    if is_alone { body } else { Bytes::copy_from_slice(&body) }
+}
+
+fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("entry {log_id}: {error}"))
+}
+
+/// One entry being applied.
+struct EntryRun<'a> {
+    state: &'a GroupState,
+    report: Report<'a>,
+    index: u64,
+    facts: EntryFacts,
+    /// This process proposed the entry.
+    is_own: bool,
+    entry_bytes: usize,
+    /// The ops that are not applied yet.
+    ops: Bytes,
+    /// Number of ops of the entry applied so far.
+    next_op: u32,
+    warm_at: u32,
+    runs: OpRuns,
+    /// What the last command waits for, if it blocks and has found nothing.
+    wait: Option<Box<Wait>>,
+}
+
+impl<'a> EntryRun<'a> {
+    fn new(state: &'a GroupState, index: u64, facts: EntryFacts, ops: Bytes) -> Self {
+        Self {
+            state,
+            report: Report::default(),
+            index,
+            facts,
+            is_own: false,
+            entry_bytes: ops.len(),
+            ops,
+            next_op: 0,
+            warm_at: 0,
+            runs: OpRuns::default(),
+            wait: None,
+        }
+    }
+
+    /// Applies a chunk that was proposed here, and answers it (rule (b) of `pending.rs`).
+    fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
+        let Submission {
+            chunk: Chunk { items, protocol, database, waiter, awaited, mark, trace, .. }, outcome, ..
+        } = submission;
+        // § The writes are committed, so a reply without room is never an error. Its connection is closed.
+        let mut reply = self.state.outcomes.new_reply(protocol);
+        let answered_count = items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
+        if answered_count > 0 {
+            reply.reserve(answered_count * USUAL_REPLY_BYTES);
+        }
+        let mut ends = Vec::with_capacity(answered_count);
+        let mut jobs = Vec::new();
+        let bytes_max = REPEATED_BYTES_MAX
+            + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
+        self.runs.allow_until(self.next_op + items.iter().take_while(|item| matches!(item, Item::Op)).count() as u32);
+        for item in items {
+            if reply.len() > bytes_max {
+                reply = Reply::discard();
+            }
+            match item {
+                Item::Op => self.apply_next(&mut reply)?,
+                Item::Deferred => (),
+                Item::Silent => {
+                    self.apply_next(&mut Reply::discard())?;
+                    continue;
+                }
+                Item::Cue(cue) => {
+                    let time = Time::new(self.facts.stamp, self.facts.stamp);
+                    self.report.add_cue(cue, self.next_op, &self.state.keyspace, time);
+                    continue;
+                }
+                Item::Read { target, args, marking } => {
+                    if let Some(job) = self.read(target, &args, database, marking, &mut reply) {
+                        jobs.push(ChunkJob { item: ends.len(), job });
+                    }
+                }
+            }
+            if reply.len() > REPLIES_BYTES_MAX {
+                reply = Reply::discard();
+            }
+            ends.push(reply.len() as u32);
+        }
+        self.report.send();
+        let (waiters, wait) = (&self.state.waiters, self.wait.take());
+        match (waiter, wait) {
+            (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
+            (Some(id), None) if self.ignores(awaited.as_deref(), &reply) => waiters.keep_waiting(id, outcome, None),
+            (_, _) => {
+                waiter.into_iter().for_each(|id| waiters.note_served(id));
+                let (is_lost, replies) = (reply.is_discarded(), reply.into_replies());
+                if let Some(mark) = mark {
+                    let known_count = if is_lost { 0 } else { jobs.first().map_or(ends.len(), |job| job.item) };
+                    let kept = CallOutcome::new(mark.note, &replies, &ends[..known_count], mark.reply_count);
+                    self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
+                }
+                if let Some(trace) = trace {
+                    trace.note_applied();
+                }
+                let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs };
+                // The connection may be gone. The ops stay applied.
+                drop(outcome.send(if is_lost { ChunkOutcome::Unknown } else { replied }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a waiter goes on waiting although its attempt has failed.
+    fn ignores(&self, awaited: Option<&Awaited>, reply: &Reply) -> bool {
+        awaited.is_some_and(|awaited| awaited.ignores(reply.buffer(), &self.state.keyspace, self.facts.stamp))
+    }
+
+    /// Applies the ops ahead of op number `end`, and builds no replies.
+    fn apply_until(&mut self, end: u32) -> Result<(), DecodeError> {
+        let mut discard = Reply::discard();
+        self.runs.allow_until(end);
+        while self.next_op < end {
+            self.apply_next(&mut discard)?;
+        }
+        Ok(())
+    }
+
+    /// Prefetches the memory that the next ops need, if there are several of them. In an entry that the node has died
+    /// in, marks each op instead; doing that here saves all other ops a branch.
+    fn warm(&mut self) {
+        if let Some(marks) = self.state.marks.as_ref().filter(|marks| marks.is_tracing()) {
+            self.warm_at = self.next_op + 1;
+            self.runs.allow_until(0);
+            return marks.note_op(Outline::all(&self.ops).next().map(Outline::shown).unwrap_or_default());
+        }
+        self.warm_at = self.next_op + WARMED_AT_ONCE as u32;
+        let keys = op::first_keys(&self.ops);
+        if keys.len() > 1 {
+            self.state.keyspace.warm(&keys);
+        }
+    }
+
+    fn apply_next(&mut self, reply: &mut Reply) -> Result<(), DecodeError> {
+        if self.next_op == self.warm_at {
+            self.warm();
+        }
+        let mut op = op::decode(&mut self.ops)?.ok_or(DecodeError::Short { have: 0, need: op::HEADER_BYTES })?;
+        if op.body.len() >= SHARE_BYTES_MIN {
+            op.body = unpinned(op.body, self.entry_bytes);
+        }
+        let number = if planted::is(Bug::PositionWithoutOpNumber) { 0 } else { self.next_op };
+        let position = Position { index: self.index, op: number };
+        self.next_op += 1;
+        self.wait = None;
+        if self.is_own && (op.is_joint || op.code.is_group_wide()) {
+            self.log_if_flush(&op);
+        }
+        if op.code.is_group_wide() {
+            group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
+            // § An adopted slot may have advanced the stamp, and the entry's remaining ops must not run at an earlier
+            // time. Replay does the same, because it skips no group-wide op.
+            self.facts.stamp = self.state.stamp();
+        } else if self.state.is_following() {
+            self.apply_followed(&op, position);
+        } else if !self.runs.apply(&op, &self.ops, position, self.facts, &self.state.keyspace, reply) {
+            let _ = self.apply_to_bucket(&op, position, reply);
+        }
+        if self.state.keyspace.has_changes() {
+            self.publish_changes();
+        }
+        if self.state.waiters.is_in_use() && self.wait.is_none() {
+            self.state.waiters.note_applied(Outline::of(&op));
+        }
+        #[cfg(test)]
+        if self.is_own {
+            crate::group::state_machine::probe::call(&self.state.keyspace, self.facts.stamp);
+        }
+        Ok(())
+    }
+
+    /// Logs the last time that an operator can give `kvorum backup --until` to undo a flush or SWAPDB.
+    #[inline(never)]
+    fn log_if_flush(&self, op: &Op) {
+        if Outline::of(op).is_flush_or_swap() {
+            let before = Timestamp(self.facts.stamp.as_ms() - 1).to_rfc3339();
+            tracing::warn!(group = %self.state.id, %before, "keys were flushed or swapped");
+        }
+    }
+
+    /// Watches and the node's clients hear only of what this replica has proposed as the leader.
+    fn publish_changes(&mut self) {
+        let mut changes = Vec::new();
+        self.state.keyspace.take_changes(&mut changes);
+        if self.is_own {
+            self.state.publish_changes(&changes);
+        }
+        self.report.add_changes(changes, self.next_op - 1);
+    }
+
+    /// Applies a write of the followed Redis. No client reads its reply, but an error stops the link.
+    #[inline(never)]
+    fn apply_followed(&mut self, op: &Op, position: Position) {
+        let mut reply = Reply::new(Protocol::Resp2);
+        let applied = self.apply_to_bucket(op, position, &mut reply);
+        following::check_write(self.state, op, &applied, &reply);
+    }
+
+    /// § The op is skipped if a bucket restored from a snapshot holds it already. It does nothing either if the slot
+    /// has left the group, and the empty reply then re-routes it.
+    #[inline(always)]
+    fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) -> Applied<()> {
+        op::apply_or_wait(op, position, self.facts, &self.state.keyspace, reply, &mut self.wait)
+    }
+
+    /// Answers a ride-along read, or returns a job if the reply takes long to compute. § The read is answered in log
+    /// order and at the entry's stamp, and never consults a clock.
+    fn read(
+        &mut self,
+        target: Target,
+        args: &OwnedArgs,
+        database: u8,
+        marking: Marking,
+        reply: &mut Reply,
+    ) -> Option<Box<Job>> {
+        if reply.total_len() > REPLY_BYTES_MAX {
+            WireError::ReplyTooLarge.reply(reply);
+            return None;
+        }
+        let (keyspace, time) =
+            (&self.state.keyspace, Time { marking, ..Time::new(self.facts.stamp, self.facts.stamp) });
+        // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
+        let outcome;
+        if target.row.has(Flag::Blocking) {
+            (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
+        } else {
+            outcome = target.read(&args.args(), keyspace, database, time, reply)?;
+        }
+        match outcome {
+            ReadOutcome::Done => None,
+            ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
+            ReadOutcome::Compute(job) => Some(job),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::Timestamp;
+    use crate::cluster::{GroupId, MoveId, ReplicaId};
+    use crate::group::state_machine::slots::{Attempt, MoveOp, checksum_of};
+    use crate::keyspace::{HashSecret, Keyspace};
+    use crate::slot::KeySlot;
+
+    #[test]
+    fn what_follows_an_adoption_in_one_entry_has_the_time_that_came_with_it() {
+        let state = GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), None);
+        let slot = KeySlot::of_key(b"key").slot();
+        let (id, attempt) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 });
+        let (mut chunk, stamp) = (Chunk::new(Protocol::Resp2), state.advance_stamp(1, Timestamp(1000)));
+        chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
+        let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
+        chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
+        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1, level: 2 }, chunk.ops.freeze());
+        for expected in [stamp, later] {
+            run.apply_next(&mut Reply::discard()).expect("sound");
+            assert_eq!(run.facts.stamp, expected);
+        }
+    }
+}

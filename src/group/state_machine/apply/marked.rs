@@ -1,0 +1,52 @@
+//! Builds the outcome of a forwarded call from its marker, on a replica that has not proposed the call. Hot path.
+
+use super::{EntryRun, USUAL_REPLY_BYTES};
+use crate::command::op::DecodeError;
+use crate::group::outcomes::{CallOutcome, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
+use crate::keyspace::Marking;
+use crate::planted::{self, Bug};
+use crate::protocol::{Protocol, Reply};
+
+/// With a margin, so that only `OUTCOME_BYTES_MAX` decides which replies are kept.
+const KEPT_BYTES_MAX: usize = OUTCOME_BYTES_MAX + 1024;
+
+impl EntryRun<'_> {
+    /// Applies the ops up to the marker's last, and records the call's outcome.
+    pub(super) fn apply_marked(&mut self, marker: Marker) -> Result<(), DecodeError> {
+        let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
+        self.apply_until(first_op)?;
+        let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.own_lookups());
+        // § Only the leader has made room for the reply, so a replica must not build more of it than it can keep.
+        let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
+        reply.reserve(count * USUAL_REPLY_BYTES);
+        self.runs.allow_until(first_op + reads.first().map_or(op_count, |read| read.ops_before));
+        let (mut reads, mut ends) = (reads.iter().peekable(), Vec::with_capacity(count));
+        while ends.len() < count {
+            let is_answered = match reads.next_if(|read| first_op + read.ops_before == self.next_op) {
+                Some(read) => planted::is(Bug::ReadRunAgainBehindWrite) || self.answer_read(read, &mut reply),
+                None => self.apply_next(&mut reply).map(|()| true)?,
+            };
+            if !is_answered || reply.is_discarded() || reply.total_len() > OUTCOME_BYTES_MAX {
+                break;
+            }
+            ends.push(reply.len() as u32);
+        }
+        self.state.keyspace.uncount_lookups(lookups);
+        self.apply_until(first_op + op_count)?;
+        let goes_on_waiting = match kind {
+            MarkerKind::Commands => false,
+            MarkerKind::Attempt(awaited) => self.wait.is_some() || self.ignores(awaited.as_deref(), &reply),
+        };
+        if !goes_on_waiting {
+            let outcome = CallOutcome::new(note, &reply.into_replies(), &ends, count);
+            self.state.outcomes.record(call, self.index, self.facts.stamp, outcome);
+        }
+        Ok(())
+    }
+
+    /// Answers a read from a marker. False if the command is unknown here, or is long work, which only the leader does.
+    fn answer_read(&mut self, read: &MarkedRead, reply: &mut Reply) -> bool {
+        let marking = Marking { untouched: true, ..Marking::default() };
+        read.request().is_some_and(|(target, args)| self.read(target, &args, read.database, marking, reply).is_none())
+    }
+}

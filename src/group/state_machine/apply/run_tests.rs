@@ -1,0 +1,63 @@
+//! A read between the ops of an entry sees no later op, although those ops could form one run.
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+
+use super::*;
+use crate::cluster::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
+use crate::command::table;
+use crate::group::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, MarkerKind};
+use crate::keyspace::{HashSecret, Keyspace, SlotState};
+use crate::slot::KeySlot;
+
+const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL };
+const PUSH: &str = "LPUSH list v";
+const READ: &str = "LLEN list";
+
+fn new_state() -> GroupState {
+    let state = GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), None);
+    state.keyspace.set_state(KeySlot::of_key(b"list").slot(), SlotState::Owned);
+    state
+}
+
+fn chunk_of(requests: &[&str]) -> Chunk {
+    let mut chunk = Chunk::at_level(Protocol::Resp2, LATEST_LEVEL);
+    for request in requests {
+        let args = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
+        let row = table::resolve(&args.args()).expect("the command exists");
+        let target = Target { row, key_slot: KeySlot::of_key(b"list"), is_joint: false };
+        match target.code() {
+            Some(_) => chunk.push_write(target, &args.args(), FACTS.stamp).expect("the request is valid"),
+            None => chunk.push_targeted_read(target, args, Marking::default()),
+        }
+    }
+    chunk
+}
+
+#[test]
+fn a_read_that_rides_along_sees_only_the_ops_ahead_of_it() {
+    let (state, mut replied) = (new_state(), BytesMut::new());
+    let chunks = [&[PUSH, PUSH, READ, PUSH, PUSH][..], &[PUSH, PUSH], &[READ, PUSH]].map(chunk_of);
+    let ops: Bytes = chunks.iter().flat_map(|chunk| chunk.ops.iter().copied()).collect();
+    let mut run = EntryRun::new(&state, 1, FACTS, ops);
+    for chunk in chunks {
+        let (sender, mut outcome) = oneshot::channel();
+        run.answer(Submission::new(chunk, sender)).unwrap();
+        let Ok(ChunkOutcome::Replied { replies, .. }) = outcome.try_recv() else { panic!("no replies") };
+        replied.extend_from_slice(replies.bytes());
+    }
+    assert_eq!(replied, ":1\r\n:2\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:6\r\n:7\r\n");
+}
+
+#[test]
+fn a_read_of_a_marker_sees_only_the_ops_ahead_of_it() {
+    let (state, call) = (new_state(), CallId { origin: 1, cell: 0, number: 1 });
+    let (key_slot, words) = (KeySlot::of_key(b"list").get(), READ.split(' ').map(Bytes::from).collect());
+    let reads = vec![MarkedRead { ops_before: 2, database: 0, key_slot, is_joint: false, words }];
+    let (kind, note) = (MarkerKind::Commands, Some(Bytes::new()));
+    let mut run = EntryRun::new(&state, 1, FACTS, chunk_of(&[PUSH; 8]).ops.freeze());
+    run.apply_marked(Marker { call, kind, first_op: 2, op_count: 4, is_resp3: false, reads, note }).unwrap();
+    let ticket = CallTicket { id: call, group: GroupId(1), floor: Floor { ballot: Ballot::default(), index: 0 } };
+    let Finding::Logged(outcome) = state.outcomes.find(&ticket) else { panic!("no outcome") };
+    assert_eq!(outcome.replies, ":3\r\n:4\r\n:4\r\n:5\r\n:6\r\n");
+}

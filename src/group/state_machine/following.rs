@@ -1,0 +1,170 @@
+//! The replicated state of a group that follows a Redis, and the op that changes it. `transfer/follow/` has the link.
+//!
+//! The body of a FOLLOW op is postcard of a [`FollowOp`]. A snapshot has [`FollowState`] behind its head, once the
+//! group has followed. Like all group-wide state it is captured between two entries and replayed without skipping.
+//!
+//! § Expiry belongs to the source. While the group follows, ops are applied as if nothing were due, because the source
+//! may have renewed or changed a key just before it expired. Readers still use the stamp, and do not see keys that are
+//! due.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::op::{DamagedBody, Op, OpReader};
+use crate::command::{OpCode, Outline};
+use crate::group::proposal::Chunk;
+use crate::group::state_machine::group_state::GroupState;
+use crate::keyspace::{Applied, Position};
+use crate::protocol::Reply;
+use crate::slot::KeySlot;
+
+/// How the errors begin of a full Bloom filter, of a full counter in CMS.INCRBY, and of a bad increment in TOPK.INCRBY.
+/// Redis replicates even the writes that it has answered with them.
+const REPLICATED_ERRORS: [&[u8]; 3] =
+    [b"ERR non scaling filter is full", b"CMS: INCRBY overflow", b"TopK: increment must be"];
+
+/// The server that is followed, and how to log in to it. § It has no `Debug`, which would show the password.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FollowSource {
+    pub host: String,
+    pub port: u16,
+    /// Empty for the default user.
+    pub user: String,
+    pub password: String,
+    pub has_tls: bool,
+}
+
+/// A place in the source's stream, outside any transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ResumePoint {
+    pub replication_id: String,
+    pub offset: u64,
+    /// The selected database, which is kept because the source does not repeat its SELECT when it resumes.
+    pub database: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum FollowOp {
+    /// Begins to follow, or changes the source.
+    Start(FollowSource),
+    /// The ops ahead of this one load a part of a snapshot.
+    Load,
+    /// § The ops ahead of this one bring the data to this point. They share an entry, so a new leader resumes exactly.
+    Advance(ResumePoint),
+    /// The link stops for this reason.
+    Stop(String),
+    End,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct FollowState {
+    /// The number of FOLLOW ops so far.
+    pub version: u64,
+    /// The version after the latest `Start` or `End`.
+    pub generation: u64,
+    pub source: Option<FollowSource>,
+    /// `None` until a snapshot of the source is loaded whole.
+    pub point: Option<ResumePoint>,
+    /// Why the link has to stop. Apply never reads this, so replicas may differ in it until the leader has logged a
+    /// `Stop`.
+    pub failure: Option<String>,
+    /// At this version the data may lack a write of the source. Replicas may differ in this too.
+    doubted_version: Option<u64>,
+}
+
+impl FollowState {
+    /// `None` if the link has to ask for a new snapshot.
+    pub fn resume_point(&self) -> Option<&ResumePoint> {
+        self.point.as_ref().filter(|_| self.doubted_version != Some(self.version))
+    }
+
+    fn apply(&mut self, op: FollowOp) {
+        let is_doubted = self.failure.is_some() || self.doubted_version == Some(self.version);
+        self.version += 1;
+        match op {
+            FollowOp::Start(source) => {
+                (self.generation, self.source, self.failure) = (self.version, Some(source), None);
+                self.doubted_version = is_doubted.then_some(self.version);
+            }
+            FollowOp::Load => self.point = None,
+            FollowOp::Advance(point) => self.point = Some(point),
+            FollowOp::Stop(reason) => self.failure = Some(reason),
+            FollowOp::End => *self = Self { version: self.version, generation: self.version, ..Self::default() },
+        }
+    }
+
+    fn is_loading(&self) -> bool {
+        self.source.is_some() && self.point.is_none()
+    }
+}
+
+impl std::fmt::Debug for FollowState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "FollowState({}, {:?})", self.version, self.point)
+    }
+}
+
+impl Chunk {
+    pub(in crate::group) fn push_follow(&mut self, op: &FollowOp) {
+        let body = postcard::to_stdvec(op).expect("numbers and texts encode");
+        self.push_silent(OpCode::FOLLOW, KeySlot::of_key(b""), |writer| writer.bytes(&body));
+    }
+}
+
+impl Reply {
+    /// The error in the reply to a replayed write, unless Redis had the same error. BF.MADD's error may follow some
+    /// integers.
+    pub(crate) fn replay_failure(&self) -> Option<String> {
+        let mut lines = self.buffer()[..].split(|byte| *byte == b'\n');
+        let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
+        let is_replicated = REPLICATED_ERRORS.iter().any(|start| error.starts_with(start));
+        (!is_replicated).then(|| String::from_utf8_lossy(error).into_owned())
+    }
+}
+
+impl GroupState {
+    #[inline]
+    pub(crate) fn is_following(&self) -> bool {
+        self.keyspace.is_expiry_suspended()
+    }
+
+    pub(super) fn update_following(&self, update: impl FnOnce(&mut FollowState)) {
+        let mut following = self.following.lock();
+        let generation = following.generation;
+        update(&mut following);
+        self.lacks_snapshot.store(following.is_loading(), Relaxed);
+        self.keyspace.set_expiry_suspended(following.source.is_some());
+        if following.generation != generation {
+            *self.link.lock() = Default::default();
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+}
+
+pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
+    let op = postcard::from_bytes(OpReader::new(&op.body).bytes()?).map_err(|_| DamagedBody)?;
+    // § Drop a partly loaded snapshot, so that clients cannot mistake it for all of the source's data.
+    if matches!(op, FollowOp::End) && state.following.lock().is_loading() {
+        KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+    }
+    state.keyspace.set_access_clock(state.stamp());
+    state.update_following(|following| following.apply(op));
+    Ok(())
+}
+
+/// § Records the failure of a write from the source. Every replica does so, since the leader may die before it has
+/// stopped the link. A replay that skips the op cannot tell whether it failed. It marks this entry as doubted until the
+/// link, which saw the result, has logged another entry.
+pub(super) fn check_write(state: &GroupState, op: &Op, applied: &Applied<()>, reply: &Reply) {
+    let failure = reply.replay_failure();
+    if op.code.is_expiry() || (*applied == Applied::Done(()) && failure.is_none()) {
+        return;
+    }
+    let mut following = state.following.lock();
+    if let Some(error) = failure {
+        following.failure.get_or_insert_with(|| format!("{} failed: {error}", Outline::of(op).shown()));
+    } else {
+        following.doubted_version = Some(following.version + 1);
+    }
+}

@@ -1,0 +1,122 @@
+//! Ops that concern a whole group instead of one bucket.
+//!
+//! § They expand at apply into one positioned step per bucket, so that replay over a snapshot skips exactly the buckets
+//! that hold the op already. Ownership is group-wide state, captured with the snapshot, and is replayed without
+//! skipping.
+
+use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
+use crate::command::{OpCode, WireError};
+use crate::group::proposal::Chunk;
+use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::{following, move_op};
+use crate::keyspace::{Position, SlotState};
+use crate::protocol::Reply;
+use crate::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
+
+/// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
+/// bitmap and one byte: 1 for all databases, 0 for the op's database.
+const BITMAP_BYTES: usize = SLOT_COUNT / 8;
+
+impl Chunk {
+    /// Adds the op that gives a new group its `slots`. The group's first leader proposes it, and a repeat does nothing.
+    pub(in crate::group) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
+        let bitmap = bitmap_of(slots);
+        self.push_silent(OpCode::FOUND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.bytes(&bitmap));
+    }
+
+    /// FLUSHALL: every bucket of the group is emptied.
+    pub fn push_flush(&mut self) {
+        // Below feature level 2 there is only database 0.
+        let code = if self.level >= OpCode::FLUSH_ALL.level() { OpCode::FLUSH_ALL } else { OpCode::FLUSH };
+        self.database = 0;
+        self.push_op(code, any_key_slot(), 0, |_| Ok(())).expect("the level allows this op");
+    }
+
+    /// FLUSHDB: the chunk's database is emptied in every bucket of the group.
+    pub fn push_flush_database(&mut self) -> Result<(), WireError> {
+        self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(()))
+    }
+
+    /// Empties exactly these slots, in one database or in all. If the group does not own all of them when the op is
+    /// applied, nothing happens and the reply is empty.
+    pub fn push_flush_slots(&mut self, slots: &SlotSet, database: Option<u8>) -> Result<(), WireError> {
+        self.database = database.unwrap_or(0);
+        self.push_op(OpCode::FLUSH_SLOTS, any_key_slot(), BITMAP_BYTES, |writer| {
+            writer.bytes(&bitmap_of(slots.iter()));
+            writer.u8(u8::from(database.is_none()));
+            Ok(())
+        })
+    }
+}
+
+fn bitmap_of(slots: impl Iterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
+    let mut bitmap = [0; BITMAP_BYTES];
+    slots.for_each(|slot| bitmap[slot.index() / 8] |= 1 << (slot.index() % 8));
+    bitmap
+}
+
+fn slots_in(bitmap: &[u8]) -> Result<SlotSet, DamagedBody> {
+    if bitmap.len() != BITMAP_BYTES {
+        return Err(DamagedBody);
+    }
+    Ok(Slot::all().filter(|slot| bitmap[slot.index() / 8] & (1 << (slot.index() % 8)) != 0).collect())
+}
+
+/// Group-wide ops name a key slot only because the layout has a place for one.
+fn any_key_slot() -> KeySlot {
+    KeySlot::new(0).expect("0 is a key slot")
+}
+
+/// Applies a group-wide op on this replica. The caller has checked `is_group_wide`.
+pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
+    match op.code {
+        OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
+        OpCode::MOVE => move_op::apply(state, op, position)?,
+        OpCode::FOLLOW => following::apply(state, op, position)?,
+        // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply
+        // causes a retry.
+        OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
+        OpCode::FLUSH => {
+            KeySlot::all().for_each(|key_slot| state.keyspace.flush_database(key_slot, op.database, position));
+            state.keyspace.record_flush(Some(op.database));
+        }
+        OpCode::FLUSH_ALL => {
+            KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+            state.keyspace.record_flush(None);
+        }
+        OpCode::FLUSH_SLOTS => return flush_slots(state, op, position, reply),
+        other => unreachable!("{other:?} is no group-wide op"),
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn flush_slots(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let mut body = OpReader::new(&op.body);
+    let named = slots_in(body.bytes()?)?;
+    let database = (body.u8()? == 0).then_some(op.database);
+    // § All or nothing, so that the proposer knows which slots are empty.
+    if !state.read_slots(|slots| named.iter().all(|slot| slots.owns(slot))) {
+        return Ok(());
+    }
+    for key_slot in named.iter().flat_map(Slot::key_slots) {
+        match database {
+            Some(database) => state.keyspace.flush_database(key_slot, database, position),
+            None => state.keyspace.flush(key_slot, position),
+        }
+    }
+    state.keyspace.record_flush(database);
+    reply.ok();
+    Ok(())
+}
+
+fn found(state: &GroupState, bitmap: &[u8]) -> Result<(), DamagedBody> {
+    let named = slots_in(bitmap)?;
+    if !state.applied().founded {
+        let given = state.update_slots(|slots| slots.found(named.iter()));
+        given.into_iter().for_each(|slot| state.keyspace.set_state(slot, SlotState::Owned));
+        state.note_slots();
+        state.update_applied(|applied| applied.founded = true);
+    }
+    Ok(())
+}

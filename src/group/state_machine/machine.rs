@@ -1,0 +1,179 @@
+//! openraft's state machine for a data group. It applies entries (`group/state_machine/apply.rs`), and builds, sends
+//! and installs snapshots. Hot path.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::Stream;
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+
+use crate::group::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
+use crate::group::state_machine::catch_up::GrowthGate;
+use crate::group::state_machine::group_state::{Applied, GroupState};
+use crate::group::state_machine::live_snapshot;
+use crate::group::state_machine::room::Thread;
+use crate::group::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
+use crate::planted::{self, Bug};
+use crate::raft::log::{Committed, GroupLog, ReplicaMarks};
+use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
+use crate::raft::{LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, failpoints};
+
+pub type GroupRaft = openraft::Raft<TypeConfig, GroupMachine>;
+
+#[derive(Debug)]
+pub struct GroupMachine {
+    pub state: Arc<GroupState>,
+    pub log: GroupLog,
+    /// `None` with `--storage memory`; see `live_snapshot.rs`.
+    pub snapshots: Option<SnapshotStore>,
+    pub gate: GrowthGate,
+}
+
+#[derive(Debug)]
+pub enum SnapshotBuilder {
+    File(Box<GroupSnapshotBuilder>),
+    Live(Box<GroupSnapshot>, GroupLog),
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<GroupSnapshot> {
+        match self {
+            Self::File(builder) => builder.build_snapshot().await,
+            Self::Live(snapshot, log) => {
+                snapshot.meta.last_log_id.into_iter().for_each(|log_id| log.snapshot_saved(log_id));
+                Ok(GroupSnapshot::clone(snapshot))
+            }
+        }
+    }
+}
+
+impl GroupMachine {
+    /// Attaches all entries that were applied here since the snapshot, so that it ends with the last of them.
+    ///
+    /// § A snapshot's buckets may be newer than its index. The replica that built it has the entries in between. A
+    /// receiver without them would skip the different entries that a later leader, which never had them either, writes
+    /// at the same indexes.
+    fn with_entries(&self, snapshot: GroupSnapshot) -> GroupSnapshot {
+        let GroupSnapshot { mut meta, mut snapshot } = snapshot;
+        let Applied { log_id, membership, .. } = self.state.applied();
+        if let Some(last) = log_id.filter(|_| log_id > meta.last_log_id && !planted::is(Bug::SnapshotSentAlone)) {
+            snapshot.behind = Some(EntriesBehind::new(self.log.clone(), meta.last_log_id, last));
+            meta = SnapshotMeta { last_log_id: log_id, last_membership: membership };
+        }
+        GroupSnapshot { meta, snapshot }
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for GroupMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let applied = self.state.applied();
+        Ok((applied.log_id, applied.membership))
+    }
+
+    async fn apply<S>(&mut self, stubs: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
+    {
+        let (mut entries, mut applied) = (Committed::new(self.log.clone(), stubs), 0);
+        let state = &self.state;
+        let room = |log_id, bytes| state.await_room_to_read(log_id, bytes);
+        while let Some((entry, responder)) = entries.next_with_room(room).await? {
+            if self.state.take_ahead(&entry) || self.state.refilled.takes(entry.log_id) {
+                responder.into_iter().for_each(|responder| responder.send(()));
+                continue;
+            }
+            // § An entry that is applied twice would repeat its group-wide ops, which no position guards.
+            let last = self.state.applied_id();
+            assert!(last.is_none_or(|last| last.index < entry.log_id.index), "{} is not after {last:?}", entry.log_id);
+            if applied >= APPLIED_AT_ONCE {
+                tokio::task::yield_now().await;
+                applied = 0;
+            }
+            if matches!(&entry.payload, EntryPayload::Membership(membership) if membership.get_joint_config().len() > 1)
+                && self.state.lease.get().is_some()
+            {
+                failpoints::before("joint", self.state.id.0).await;
+            }
+            failpoints::before("apply", self.state.id.0).await;
+            #[cfg(test)]
+            if let ms @ 1.. = self.state.progress.delay_ms.load(std::sync::atomic::Ordering::Relaxed) {
+                tokio::time::sleep(std::time::Duration::from_millis(ms)).await;
+            }
+            let is_follower = || self.log.vote().is_some_and(|vote| vote.leader_id.node_id != self.state.replica.0);
+            let replays_alone = || !state.has_replayed() && state.applied().membership.voter_ids().count() == 1;
+            self.gate.pass(state, || is_follower() || replays_alone()).await;
+            let extra_ops = extra_ops_max(state, &entry);
+            // § Before the turn is taken, because its other holders may have memory to release.
+            let _claim = state.await_room_to_apply(&entry, extra_ops, Thread::Worker).await?;
+            // Tried first, because `acquire` makes a busy task yield even if the permit is free.
+            let _turn = match self.state.apply_turn.try_acquire() {
+                Ok(turn) => turn,
+                Err(_) => self.state.apply_turn.acquire().await.map_err(io::Error::other)?,
+            };
+            // The keys may have been dropped during the waits above.
+            applied += if self.state.refilled.takes(entry.log_id) {
+                0
+            } else if extra_ops > APPLIED_AT_ONCE {
+                // § This thread answers heartbeats: seconds of work here would cause an election.
+                let state = self.state.clone();
+                state.marks.iter().for_each(ReplicaMarks::expect_long_entry);
+                blocking(move || apply_entry(&state, &entry)).await??
+            } else {
+                apply_entry(&self.state, &entry)? + extra_ops
+            };
+            self.state.entries_applied.notify_one();
+            if let Some(responder) = responder {
+                responder.send(());
+            }
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
+        // § A copy that openraft has not accepted yet is ahead of the log.
+        if self.state.progress.lacks_keys() { None } else { Some(self.get_snapshot_builder().await) }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        // § The snapshot's index S is the applied index at its start. Group-wide state is captured here, between two
+        // entries.
+        match &self.snapshots {
+            Some(store) => SnapshotBuilder::File(Box::new(store.builder(self.state.clone(), self.log.clone()))),
+            None => {
+                let mut snapshot = live_snapshot::current(&self.state);
+                snapshot.meta.last_log_id = self.state.last_handed_over();
+                SnapshotBuilder::Live(Box::new(snapshot), self.log.clone())
+            }
+        }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        // Rule (e) of `pending.rs`. Apply it before loading, because an entry that comes with the snapshot may have
+        // been proposed here.
+        if let Some(log_id) = meta.last_log_id {
+            self.state.pending.unknown_through(log_id.leader_id);
+        }
+        match &self.snapshots {
+            Some(store) => self.state.progress.install(store.install(&self.state, &self.log, meta, snapshot)).await?,
+            // `refill.rs` has loaded it already.
+            None => meta.last_log_id.into_iter().for_each(|log_id| self.log.snapshot_saved(log_id)),
+        }
+        self.state.leader_applied.notify_one();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>>> {
+        Ok(match &self.snapshots {
+            Some(store) => store.current().map(|current| self.with_entries(current)),
+            None => self.state.applied_id().map(|_| live_snapshot::current(&self.state)),
+        })
+    }
+}

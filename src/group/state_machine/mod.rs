@@ -1,0 +1,54 @@
+//! The replicated state of a data group, and how committed entries change it.
+//!
+//! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
+//! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
+//! `snapshot` saves and loads all of this state; `live_snapshot` and `refill` do so without files.
+//! `direct` applies a lone
+//! replica's ops before they are logged. `room` waits for the memory that `need` expects an entry to take, and
+//! `catch_up` keeps a node's replicas in step while they are behind.
+//! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
+//!
+//! Three choices here are not obvious:
+//!
+//! * An op such as BITOP logs little but takes long to replay, so a sixteenth of the bytes that it reads counts as log
+//!   towards the next snapshot.
+//! * A snapshot is sent with the entries that its sender has applied since, so no replica's state is ahead of its log.
+//!   After an accepted loss, new entries could otherwise arrive at indexes that the state would skip.
+//! * A slot's adoption checks the count and checksum of the pages, not of the keys, because a replay can meet buckets
+//!   that a snapshot has at a later position. The source's leader compares the keys before it commits.
+
+mod apply;
+mod catch_up;
+mod direct;
+mod following;
+mod group_op;
+mod group_state;
+mod live_snapshot;
+mod machine;
+mod move_op;
+mod need;
+mod observer;
+#[cfg(test)]
+mod probe;
+mod refill;
+mod room;
+mod slots;
+mod snapshot;
+
+pub(super) use apply::EntryPlace;
+pub use apply::apply_entry;
+pub use catch_up::{CatchUp, GrowthGate};
+pub(crate) use following::{FollowOp, FollowSource, FollowState, ResumePoint};
+#[cfg(test)]
+pub use group_state::Witnessed;
+pub use group_state::{Applied, GroupState, Moved};
+pub use machine::{GroupMachine, GroupRaft};
+pub use observer::{Observation, Observer, ObserverCell, Reporter};
+#[cfg(test)]
+pub use probe::set_probe;
+pub use refill::MemoryReplica;
+pub(crate) use room::{ApplyRoom, WaitsEnd};
+pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
+pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
+#[cfg(fuzzing)]
+pub(super) use snapshot::{empty_head, load};

@@ -1,0 +1,78 @@
+//! Logs and applies the steps of a slot move. `slots.rs` decides whether a step takes effect, and this file changes the
+//! data accordingly.
+//!
+//! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`],
+//! and the page.
+
+use crate::command::OpCode;
+use crate::command::op::{DamagedBody, Op, OpReader};
+use crate::group::proposal::Chunk;
+use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::slots::{Effect, Held, MoveOp, Outcome};
+use crate::keyspace::{Position, SlotState};
+use crate::planted::{self, Bug};
+use crate::slot::Slot;
+
+impl Chunk {
+    pub(in crate::group) fn push_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) {
+        let step = postcard::to_stdvec(op).expect("numbers encode");
+        self.push_silent(OpCode::MOVE, slot.key_slot_bounds().0, |writer| {
+            writer.bytes(&step);
+            writer.bytes(page);
+        });
+        // The sync of Adopt also covers the pages before it, and a lost Begin is simply repeated.
+        self.durable |= match op {
+            MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => true,
+            MoveOp::Begin { .. } | MoveOp::Stage { .. } => false,
+        };
+    }
+}
+
+/// Applies one step of a move. § In a replay over a snapshot, the slot table is as it was when the op was first
+/// applied, so the same ops take effect. Buckets that already hold the effect skip it.
+pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
+    let mut body = OpReader::new(&op.body);
+    let step: MoveOp = postcard::from_bytes(body.bytes()?).map_err(|_| DamagedBody)?;
+    let (slot, page) = (op.key_slot.slot(), body.bytes()?);
+    let effect = state.update_slots(|slots| slots.apply(slot, &step, page));
+    let keyspace = &state.keyspace;
+    if effect == Effect::Stop {
+        // § Announce the change before any bucket becomes absent, so that a concurrent read of the whole group notices
+        // it.
+        state.note_slots();
+    }
+    match effect {
+        Effect::Nothing => (),
+        Effect::Stop if planted::is(Bug::FreezeStopsNothing) => (),
+        Effect::Stop => {
+            keyspace.set_state(slot, SlotState::Absent);
+            state.reporter.report_lost_slot();
+        }
+        Effect::Serve => keyspace.set_state(slot, SlotState::Owned),
+        Effect::Clear => keyspace.clear_slot(slot, position),
+        Effect::Take => keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?,
+        Effect::TakeLast(stamp) => {
+            keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?;
+            // § Advance to the source's stamp, so that keys that expired on the source stay expired.
+            state.advance_stamp(position.index, stamp);
+        }
+    }
+    if matches!(step, MoveOp::Adopt { .. }) && planted::is(Bug::ServeBeforeCommitted) && effect != Effect::Nothing {
+        state.update_slots(|slots| {
+            let Some(Held::Adopted { id }) = slots.held(slot) else { return };
+            slots.apply(slot, &MoveOp::Settle { id, outcome: Outcome::Committed }, b"");
+        });
+        keyspace.set_state(slot, SlotState::Owned);
+    }
+    match effect {
+        // Do not announce each page, which would wake every waiting request on this node and repeat reads of whole
+        // groups.
+        Effect::Nothing | Effect::Take | Effect::Stop => (),
+        Effect::Serve | Effect::Clear | Effect::TakeLast(_) => state.note_slots(),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[path = "move_op_tests.rs"]
+mod tests;

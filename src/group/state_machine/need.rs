@@ -1,0 +1,144 @@
+//! How much memory a committed entry needs on a replica that did not propose it. `room.rs` waits for that much.
+
+use crate::command::op::{self, EntryFacts, KEY_BYTES_MAX};
+use crate::command::{Forecast, OpCode, Outline, Peak, Precision, table};
+use crate::keyspace::{Bucket, Keyspace, NotOwned, Position, Scratch};
+use crate::protocol::Reply;
+use crate::raft::{Batch, batch};
+use crate::slot::KeySlot;
+
+/// The most memory that a byte of a quick op or of a snapshot turns into.
+const BYTES_PER_BYTE_MAX: u64 = 16;
+/// Filling memory takes time, so an op's extra work also bounds what the op allocates.
+const BYTES_PER_EXTRA_OP_MAX: u64 = 16 << 10;
+/// A longer step of a slot move carries keys.
+const MOVE_STEP_BYTES_MAX: u64 = 256;
+/// An empty scratch keyspace.
+const SCRATCH_BYTES: u64 = 4 << 20;
+
+/// A generous estimate that looks at no op. Hot path.
+pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {
+    (extra_ops as u64).saturating_mul(BYTES_PER_EXTRA_OP_MAX).saturating_add(bytes as u64 * BYTES_PER_BYTE_MAX)
+}
+
+/// A bound of entry `index` by its rows' declarations, which can be far too high; 0 if the entry stores nothing.
+pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u64 {
+    let Ok((header, ops)) = batch::decode(batch) else { return 0 };
+    let (mut forecast, mut peak) = (Forecast::without_indexes(header.level), Peak::default());
+    for (op, number) in Outline::all(&ops).zip(0..) {
+        if !is_restored(keyspace, op, Position { index, op: number }) {
+            peak = peak.then(moved(op)).then(forecast.add(op, keyspace));
+        }
+    }
+    if peak.counted_bytes == 0 { 0 } else { peak.bytes() }
+}
+
+/// Blocks. The peak of entry `index`; `None` if there is no room to find it. `room` returns the free memory, after it
+/// has tried to make that at least its argument.
+///
+/// § The figure must not exceed what the leader has admitted, or a replica could wait for ever for an entry that fits.
+/// An op's size may depend on the ops ahead of it, so those run on a scratch copy, as a script's did on the leader.
+pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, room: &dyn Fn(u64) -> u64) -> Option<u64> {
+    let (header, mut ops) = batch::decode(batch).ok()?;
+    let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level };
+    let measure = |op: Outline<'_>, keyspace: &Keyspace| {
+        Forecast::without_indexes(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: room(0) })
+    };
+    if header.count == 1 {
+        return Outline::all(&ops).next().map(|op| moved(op).then(measure(op, keyspace)).bytes());
+    }
+    let mut scratch = (room(SCRATCH_BYTES) >= SCRATCH_BYTES).then(|| Scratch::new(keyspace))?;
+    scratch.link_like(keyspace);
+    let (mut moved_bytes, mut kept_bytes, mut peak_bytes) = (0, 0_u64, 0);
+    for number in 0..header.count {
+        let (op, position) = (op::decode(&mut ops).ok()??, Position { index, op: number });
+        let outline = Outline::of(&op);
+        moved_bytes += moved(outline).kept_bytes;
+        if op.code.is_group_wide()
+            || is_restored(keyspace, outline, position)
+            || load(&mut scratch, keyspace, outline).is_err()
+        {
+            continue;
+        }
+        let own = measure(outline, scratch.keyspace());
+        peak_bytes = peak_bytes.max(kept_bytes + own.bytes());
+        if number + 1 < header.count {
+            if room(own.bytes()) < own.bytes() {
+                return None;
+            }
+            let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
+            scratch.keyspace().reclaim(usize::MAX);
+            kept_bytes = scratch.growth_bytes().min(kept_bytes + own.kept_bytes + own.shared_bytes);
+        }
+    }
+    Some(peak_bytes + moved_bytes)
+}
+
+/// The keys that a step of a slot move brings.
+fn moved(op: Outline<'_>) -> Peak {
+    let bytes = op.body.len() as u64;
+    Peak::keeping(if op.header.code == OpCode::MOVE && bytes > MOVE_STEP_BYTES_MAX { bytes } else { 0 })
+}
+
+/// Whether apply will skip the op, because its bucket has come from a newer snapshot.
+fn is_restored(keyspace: &Keyspace, op: Outline<'_>, position: Position) -> bool {
+    !op.header.code.is_group_wide() && keyspace.read(op.header.key_slot, Bucket::position) >= position
+}
+
+/// Loads the keys that the op may touch.
+fn load(scratch: &mut Scratch, source: &Keyspace, op: Outline<'_>) -> Result<(), NotOwned> {
+    if op.concerns_all_keys() {
+        return scratch.load_all(source);
+    }
+    if table::row_of(op.header.code).is_some_and(|row| row.check_reach.is_some()) {
+        op.named_key_slots().chain([op.header.key_slot]).try_for_each(|slot| scratch.load_key_slot(source, slot))?;
+    }
+    let is_in_reach = |slot: KeySlot| slot == op.header.key_slot || (op.header.is_joint && source.owns(slot.slot()));
+    op.words().filter(|word| word.len() <= KEY_BYTES_MAX && is_in_reach(KeySlot::of_key(word))).try_for_each(|key| {
+        scratch.load(source, key)?;
+        let Some(series) = scratch.keyspace().stored_series(key, op.header.database) else { return Ok(()) };
+        let mut linked = series.linked_keys().filter(|other| source.owns(KeySlot::of_key(other).slot()));
+        linked.try_for_each(|other| scratch.load(source, other))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::Timestamp;
+    use crate::command::Target;
+    use crate::group::proposal::Chunk;
+    use crate::keyspace::{HashSecret, SlotState, Value};
+    use crate::protocol::{OwnedArgs, Protocol};
+    use crate::raft::batch::{BatchHeader, BatchKind, Origin};
+
+    #[test]
+    fn each_op_of_an_entry_is_sized_behind_the_ops_ahead_of_it() {
+        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        keyspace.set_state(key_slot.slot(), SlotState::Owned);
+        let _ = keyspace.apply(key_slot, Position { index: 5, op: 0 }, |bucket| {
+            bucket.insert(b"k", Value::Slice(&vec![1; 8 << 20]), None);
+        });
+        let need = |index, lines: &[&str]| {
+            let level = crate::raft::known_level();
+            let mut chunk = Chunk::at_level(Protocol::Resp2, level);
+            for line in lines {
+                let args = OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>());
+                let target = Target { row: table::resolve(&args.args()).unwrap(), key_slot, is_joint: false };
+                chunk.push_write(target, &args.args(), Timestamp(1)).unwrap();
+            }
+            let (stamp, origin, count) = (Timestamp(1), Origin { replica: 1, nonce: 1 }, lines.len() as u32);
+            let header = BatchHeader { level, kind: BatchKind::Ops, count, stamp, origin, seq: 1, durable: false };
+            let batch = batch::encode(&header, [&chunk.ops].into_iter());
+            bounded_bytes(&keyspace, index, &batch).min(measured_bytes(&keyspace, index, &batch, &|_| 1 << 30).unwrap())
+        };
+        assert_eq!(need(6, &["DEL k", "UNLINK k", "LPOP {k}list"]), 0);
+        assert!(need(6, &["BITOP NOT {k}copy k"]) >= 8 << 20);
+        assert!((1..1 << 20).contains(&need(6, &["DEL k", "BITOP NOT {k}copy k"])));
+        assert!(
+            (24 << 20..48 << 20).contains(&need(6, &["BITOP NOT {k}1 k", "BITOP NOT {k}2 {k}1", "COPY {k}2 {k}3"]))
+        );
+        assert!(need(6, &["BITOP NOT {k}1 k"; 8]) < 48 << 20);
+        assert_eq!(need(5, &["BITOP NOT {k}copy k"]), 0);
+    }
+}

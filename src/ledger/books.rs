@@ -1,0 +1,313 @@
+//! The ledger's sums, and the measurement that they rest on.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use crate::ledger::capacity::{Lasting, reserve_bytes, working_bytes};
+use crate::ledger::connections::kept_free_bytes;
+use crate::ledger::grant::{Held, Part};
+use crate::platform::MemoryGauge;
+
+/// Less memory than this needs no grant of its own. Many small things ask in batches of this size.
+pub(crate) const ASKED_BYTES_MIN: u64 = 64 << 10;
+/// How long a measurement holds, and so how often to look again while waiting for room.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the gaps and buffers of a transfer may outlast it.
+const TRANSFER_AFTERMATH: Duration = Duration::from_secs(2);
+/// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
+const UNLIMITED_BYTES: u64 = 1 << 60;
+
+/// One node's memory. The default has no limit, and grants everything.
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    books: Mutex<Books>,
+    limit_bytes: AtomicU64,
+    is_awaited: AtomicBool,
+    pub(super) connection_count: AtomicU64,
+    pub(super) connections_wait_since: Mutex<Option<Instant>>,
+}
+
+/// The ledger at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Balance {
+    pub limit_bytes: u64,
+    pub reserve_bytes: u64,
+    /// What a full node keeps free for grants and gaps.
+    pub working_bytes: u64,
+    pub charge_bytes: u64,
+    /// The `used_memory` of all replicas.
+    pub data_bytes: u64,
+    /// The most `data_bytes` that the node can hold. § It ignores grants, whose holders wait or give up instead.
+    pub capacity_bytes: u64,
+    /// The charge beside the data and the grants, and the part of it that no pass has tried to return yet.
+    pub overhead_bytes: u64,
+    pub gap_bytes: u64,
+    /// Negative when the node is in its reserve.
+    pub free_bytes: i64,
+    /// The largest single allocation, which can be less than the free memory if the address space is limited.
+    pub block_bytes: u64,
+    /// What waiting writes need beside the data; see `Grant::evict_for`.
+    pub wanted_bytes: u64,
+    /// The grants, in the order of `Part::ALL`.
+    pub part_bytes: [u64; Part::ALL.len()],
+}
+
+#[derive(Debug, Default)]
+struct Books {
+    gauge: Option<MemoryGauge>,
+    measured: Option<Instant>,
+    limit_bytes: u64,
+    /// `None` where the system does not say. The data and the grants then stand in.
+    charge_bytes: Option<u64>,
+    block_bytes: Option<u64>,
+    data_bytes: u64,
+    shared_bytes: u64,
+    /// Zeros count as data, but take no memory. § Gaps would hide them, so only a pass lowers this figure.
+    hollow_bytes: u64,
+    /// The data's growth since the measurement. Only that can be hollow: a size that has fallen may be noted late.
+    grown_bytes: u64,
+    part_bytes: [u64; Part::ALL.len()],
+    promised_bytes: u64,
+    /// Memory that has come into use since the measurement.
+    unmeasured_bytes: u64,
+    wanted_bytes: u64,
+    connection_count: u64,
+    lasting: Lasting,
+    transfer_ended: Option<Instant>,
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        Self::new(0, None)
+    }
+}
+
+impl Ledger {
+    /// A gauge's limit replaces `limit_bytes`, of which 0 is none. A simulation has no gauge.
+    pub fn new(limit_bytes: u64, gauge: Option<MemoryGauge>) -> Self {
+        let limit_bytes = if limit_bytes == 0 { UNLIMITED_BYTES } else { limit_bytes };
+        let mut books = Books { gauge, limit_bytes, ..Books::default() };
+        books.measure();
+        let (limit_bytes, (is_awaited, connection_count, connections_wait_since)) =
+            (books.limit_bytes.into(), Default::default());
+        Self { limit_bytes, books: Mutex::new(books), is_awaited, connection_count, connections_wait_since }
+    }
+
+    /// Larger than any memory if the node knows no limit. Hot path.
+    pub fn limit_bytes(&self) -> u64 {
+        self.limit_bytes.load(Relaxed)
+    }
+
+    pub fn is_limited(&self) -> bool {
+        self.limit_bytes() < UNLIMITED_BYTES
+    }
+
+    /// What a full node keeps free for all grants and gaps together. Buffers take their caps from it. Hot path.
+    pub fn working_bytes(&self) -> u64 {
+        working_bytes(self.limit_bytes())
+    }
+
+    /// By a measurement that is at most [`POLL_INTERVAL`] old.
+    pub fn balance(&self) -> Balance {
+        self.measured_within(POLL_INTERVAL).balance()
+    }
+
+    /// By a new measurement, which takes a few microseconds.
+    pub fn measure(&self) -> Balance {
+        self.measured_within(Duration::ZERO).balance()
+    }
+
+    /// Sets the size of the data, of which up to `shared_bytes` are copies that share their sources' memory.
+    pub fn note_size(&self, data_bytes: u64, shared_bytes: u64) {
+        let mut books = self.books.lock();
+        let grown_bytes = data_bytes.saturating_sub(books.data_bytes);
+        books.unmeasured_bytes = books.unmeasured_bytes.saturating_add(grown_bytes);
+        books.grown_bytes = books.grown_bytes.saturating_add(grown_bytes);
+        (books.data_bytes, books.shared_bytes) = (data_bytes, shared_bytes);
+    }
+
+    /// A defragmentation pass has ended, and the free pages are returned. `freed_bytes` of data went while it ran.
+    pub fn note_pass(&self, freed_bytes: u64) {
+        let mut books = self.books.lock();
+        // § A pass cannot move what an image shares, so its failure says nothing about the time after the image.
+        let is_aftermath = books.transfer_ended.is_some_and(|ended| ended.elapsed() < TRANSFER_AFTERMATH);
+        if !is_aftermath && books.part_bytes[Part::Transfers as usize] == 0 {
+            (books.hollow_bytes, books.grown_bytes) = (0, u64::MAX);
+            books.measure();
+            let Balance { overhead_bytes, limit_bytes, .. } = books.balance();
+            books.lasting.note_pass(overhead_bytes, freed_bytes, limit_bytes);
+        }
+    }
+
+    /// Says that something waits for memory, so that the node returns its free pages and closes its gaps.
+    pub fn note_awaited(&self) {
+        self.is_awaited.store(true, Relaxed);
+    }
+
+    /// Whether anything has waited for memory since the last call.
+    pub fn take_awaited(&self) -> bool {
+        self.is_awaited.swap(false, Relaxed)
+    }
+
+    pub(super) fn note_transfer_end(&self) {
+        self.books.lock().transfer_ended = Some(Instant::now());
+    }
+
+    pub(super) fn try_book(&self, part: Part, before: Held, after: Held, room: fn(&Balance) -> i64) -> bool {
+        let (mut books, bytes) = (self.measured_within(POLL_INTERVAL), after.bytes.saturating_sub(before.bytes));
+        let fits = |books: &Books| bytes == 0 || signed(bytes) <= room(&books.balance());
+        if !fits(&books) && books.unmeasured_bytes > 0 {
+            books.measure();
+        }
+        let fits = fits(&books);
+        if fits {
+            books.book(part, before, after);
+        } else {
+            self.note_awaited();
+        }
+        fits
+    }
+
+    pub(super) fn book(&self, part: Part, before: Held, after: Held) {
+        self.books.lock().book(part, before, after);
+    }
+
+    fn measured_within(&self, age_max: Duration) -> MutexGuard<'_, Books> {
+        let mut books = self.books.lock();
+        books.connection_count = self.connection_count.load(Relaxed);
+        let is_outdated = books.unmeasured_bytes > reserve_bytes(books.limit_bytes) / 4;
+        if is_outdated || books.measured.is_none_or(|measured| measured.elapsed() >= age_max) {
+            books.measure();
+            self.limit_bytes.store(books.limit_bytes, Relaxed);
+        }
+        books
+    }
+}
+
+impl Balance {
+    /// The most that one asker can get. It does not say how its bytes are divided, so they have to fit in one block.
+    pub fn grantable_bytes(&self) -> i64 {
+        self.free_bytes.min(signed(self.block_bytes))
+    }
+
+    /// The same with a quarter of the reserve. The next quarter is left to [`Self::last_room_bytes`].
+    pub(super) fn grantable_for_freeing_bytes(&self) -> i64 {
+        (self.free_bytes + signed(self.reserve_bytes / 4)).min(signed(self.block_bytes))
+    }
+
+    /// Over half of the working room is gone: writers slow down, and the node gives back what it can.
+    pub fn is_low(&self) -> bool {
+        self.free_bytes < signed(self.working_bytes / 2)
+    }
+
+    /// The room for work that cannot be refused, such as applying a committed entry. It includes half of the reserve.
+    /// § It ignores promises, because only apply may be able to release them.
+    pub fn last_room_bytes(&self) -> i64 {
+        signed(self.limit_bytes - self.reserve_bytes / 2) - signed(self.charge_bytes)
+    }
+}
+
+impl Books {
+    fn measure(&mut self) {
+        if let Some(reading) = self.gauge.as_mut().map(MemoryGauge::read) {
+            self.limit_bytes = reading.limit_bytes.unwrap_or(UNLIMITED_BYTES).min(UNLIMITED_BYTES);
+            (self.charge_bytes, self.block_bytes) = (reading.charge_bytes, reading.block_bytes);
+        }
+        let now = Instant::now();
+        let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
+        self.unmeasured_bytes = 0;
+        // § Shared copies take their memory at a restart, so they are not hollow.
+        let solid_bytes = self.charge_bytes.unwrap_or(u64::MAX).saturating_add(self.shared_bytes);
+        let bytes_max = self.hollow_bytes.saturating_add(std::mem::take(&mut self.grown_bytes));
+        self.hollow_bytes =
+            self.data_bytes.saturating_sub(solid_bytes).clamp(self.hollow_bytes, bytes_max).min(self.data_bytes);
+        let overhead_bytes = self.balance().overhead_bytes;
+        self.lasting.note_overhead(overhead_bytes, self.limit_bytes, elapsed);
+    }
+
+    fn book(&mut self, part: Part, before: Held, after: Held) {
+        let change = |sum: &mut u64, of: fn(Held) -> u64| *sum = sum.wrapping_sub(of(before)).wrapping_add(of(after));
+        change(&mut self.part_bytes[part as usize], |held| held.bytes);
+        change(&mut self.promised_bytes, |held| held.promised_bytes);
+        change(&mut self.wanted_bytes, |held| held.wanted_bytes);
+        // A promise that has ended may have been used, and its pages may not have gone back yet.
+        let used_bytes = before.promised_bytes + after.bytes.saturating_sub(before.bytes);
+        self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(used_bytes.saturating_sub(after.promised_bytes));
+    }
+
+    fn balance(&self) -> Balance {
+        let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, .. } = *self;
+        let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), working_bytes(limit_bytes));
+        let (granted_bytes, lasting_bytes) = (part_bytes.iter().sum::<u64>(), self.lasting.bytes(limit_bytes));
+        let charge_bytes = match self.charge_bytes {
+            Some(bytes) => bytes.saturating_add(self.unmeasured_bytes),
+            None => data_bytes + granted_bytes - self.promised_bytes,
+        };
+        let hollow_bytes = self.hollow_bytes.min(data_bytes);
+        let overhead_bytes = (charge_bytes + hollow_bytes).saturating_sub(data_bytes + granted_bytes);
+        let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
+        Balance {
+            limit_bytes,
+            reserve_bytes,
+            working_bytes,
+            charge_bytes,
+            data_bytes,
+            capacity_bytes: limit_bytes.saturating_sub(kept_bytes + lasting_bytes) + hollow_bytes,
+            overhead_bytes,
+            gap_bytes: overhead_bytes.saturating_sub(lasting_bytes),
+            free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(self.promised_bytes)),
+            block_bytes: self.block_bytes.unwrap_or(u64::MAX),
+            wanted_bytes,
+            part_bytes,
+        }
+    }
+}
+
+pub(crate) fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::ledger::Grant;
+
+    const MB: u64 = 1 << 20;
+
+    /// A limit of 1 GiB, of which 100 MiB are free.
+    fn nearly_full() -> Arc<Ledger> {
+        let ledger = Arc::new(Ledger::new(1024 * MB, None));
+        ledger.note_size(892 * MB, 0);
+        ledger
+    }
+
+    #[test]
+    fn memory_is_granted_once_and_comes_back_with_its_grant() {
+        let ledger = nearly_full();
+        let [mut first, mut second] = [Part::Clients, Part::Log].map(|part| Grant::new(&ledger, part));
+        assert!(first.try_resize(60 * MB) && !ledger.take_awaited());
+        assert!(!second.try_resize(60 * MB) && ledger.take_awaited());
+        first.settle();
+        assert_eq!((ledger.balance().free_bytes, second.bytes()), (signed(40 * MB), 0));
+        drop(first);
+        assert!(second.try_resize(100 * MB));
+        assert!(!second.try_resize(108 * MB) && second.try_resize_for_freeing(108 * MB));
+        assert!(!Grant::new(&ledger, Part::Clients).try_resize_for_freeing(MB));
+    }
+
+    #[test]
+    fn grants_take_nothing_from_the_capacity_and_promises_nothing_from_apply() {
+        let ledger = nearly_full();
+        let (before, mut image) = (ledger.balance(), Grant::new(&ledger, Part::Transfers));
+        assert!(image.try_resize(100 * MB));
+        assert_eq!(ledger.balance().last_room_bytes(), before.last_room_bytes());
+        image.settle();
+        ledger.note_pass(0);
+        assert_eq!(ledger.balance().capacity_bytes, before.capacity_bytes);
+    }
+}

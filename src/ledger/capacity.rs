@@ -1,0 +1,71 @@
+//! How a limit is divided, and how much of it a node's lasting overhead takes from the data. Pure.
+//!
+//! The *overhead* is the charge less the data and the grants. Most of it is gaps and free pages, which a
+//! defragmentation pass returns. § It counts as lasting only after a pass has failed to return it. Evictions are
+//! scattered and leave gaps themselves, so evicting for every gap would empty the cache.
+
+use std::time::Duration;
+
+/// What even an empty node holds: its tables, stacks and sockets.
+const OVERHEAD_BYTES_MIN: u64 = 16 << 20;
+/// The capacity takes this long to rise by one working room.
+const RISE_TIME: Duration = Duration::from_secs(8);
+/// A pass that leaves the node short takes at least this part of the working room from the capacity.
+const STEP_PART: u64 = 8;
+
+/// The overhead that the capacity allows for.
+#[derive(Debug, Default)]
+pub(super) struct Lasting {
+    bytes: u64,
+}
+
+/// Never granted: it is for the program's own file, for votes and deletions, and for errors of measurement.
+pub(super) fn reserve_bytes(limit_bytes: u64) -> u64 {
+    ((16 << 20) + limit_bytes / 64).min(limit_bytes / 8)
+}
+
+/// What a full node keeps free for grants and for new gaps.
+pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
+    ((24 << 20) + limit_bytes / 16).min(limit_bytes / 6)
+}
+
+impl Lasting {
+    pub fn bytes(&self, limit_bytes: u64) -> u64 {
+        self.bytes.max(OVERHEAD_BYTES_MIN.min(limit_bytes / 8))
+    }
+
+    /// Follows a lower overhead, slowly.
+    pub fn note_overhead(&mut self, overhead_bytes: u64, limit_bytes: u64, elapsed: Duration) {
+        let fall_bytes = working_bytes(limit_bytes) as f64 * elapsed.div_duration_f64(RISE_TIME);
+        self.bytes = self.bytes.min(overhead_bytes.max(self.bytes.saturating_sub(fall_bytes as u64)));
+    }
+
+    /// A pass has left this overhead. Of the data, `freed_bytes` went while it ran, and may have left new gaps.
+    pub fn note_pass(&mut self, overhead_bytes: u64, freed_bytes: u64, limit_bytes: u64) {
+        let stepped_bytes = self.bytes(limit_bytes) + working_bytes(limit_bytes) / STEP_PART;
+        self.bytes = overhead_bytes.saturating_sub(freed_bytes).max(stepped_bytes.min(overhead_bytes)).max(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+    const LIMIT: u64 = 1024 * MB;
+
+    #[test]
+    fn overhead_lasts_only_after_a_pass_and_is_given_back_slowly() {
+        let mut lasting = Lasting::default();
+        lasting.note_overhead(200 * MB, LIMIT, Duration::from_secs(60));
+        assert_eq!(lasting.bytes(LIMIT), 16 * MB);
+        lasting.note_pass(200 * MB, 500 * MB, LIMIT);
+        assert_eq!(lasting.bytes(LIMIT), 27 * MB, "the gaps may be newer than the pass");
+        lasting.note_pass(200 * MB, 0, LIMIT);
+        assert_eq!(lasting.bytes(LIMIT), 200 * MB);
+        lasting.note_overhead(50 * MB, LIMIT, Duration::from_secs(1));
+        assert_eq!(lasting.bytes(LIMIT), 189 * MB);
+        lasting.note_overhead(50 * MB, LIMIT, Duration::from_secs(60));
+        assert_eq!(lasting.bytes(LIMIT), 50 * MB);
+    }
+}

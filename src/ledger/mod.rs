@@ -1,0 +1,28 @@
+//! A node's one memory limit, and the ledger of what is taken from it.
+//!
+//! ```text
+//! |<------------------------------------ limit ------------------------------------>|
+//! | data, up to the capacity | lasting overhead | working room: grants, gaps | reserve |
+//! ```
+//!
+//! The *charge* is the memory that the kernel cannot reclaim (`platform/gauge.rs`). Whatever may take over
+//! [`ASKED_BYTES_MIN`] asks for a [`Grant`] first, and waits or fails without one:
+//!
+//! ```text
+//! free = limit - reserve - charge - grants that the charge does not show yet
+//! ```
+//!
+//! `books` holds these sums, `grant` is one entry in them, and `capacity` decides how much data the node can hold.
+//! `transfers` keeps writers from waiting long for a snapshot, a backup or a move, and `connections` limits clients.
+//! `group/memory/` turns the capacity into evictions, and the free memory into credit for leaders.
+
+mod books;
+mod capacity;
+mod connections;
+mod grant;
+mod transfers;
+
+pub(crate) use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
+pub(crate) use connections::CountedConnection;
+pub(crate) use grant::{Grant, Part};
+pub(crate) use transfers::{Patience, STALL_POLL, TransferGrant};

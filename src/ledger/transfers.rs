@@ -1,0 +1,140 @@
+//! The memory of a transfer: a snapshot that is being sent, a backup, or a moving slot.
+//!
+//! A transfer keeps alive what writers replace or log meanwhile, so on a full node the writers end up waiting for it.
+//! Two rules keep each wait short. A transfer withholds some room at its start and releases it as it advances. A
+//! transfer that does not advance is abandoned.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::ledger::books::{ASKED_BYTES_MIN, Balance, Ledger, signed};
+use crate::ledger::grant::{Grant, Part};
+
+/// A transfer of all the node's data withholds this part of the working room.
+const WITHHELD_PART: u64 = 4;
+/// With less than this part of the working room free, writers are about to stop.
+const SPENT_PART: u64 = 4;
+/// A stall may last this many times longer while memory is merely low.
+const LOW_FACTOR: u32 = 8;
+/// How often a waiting transfer looks at the free memory.
+pub(crate) const STALL_POLL: Duration = Duration::from_millis(50);
+
+/// How long a transfer may stand still while writers wait for its memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Patience {
+    /// For one chunk, piece or entry.
+    Step,
+    /// For work on a whole group, or an election.
+    Phase,
+}
+
+#[derive(Debug)]
+pub(crate) struct TransferGrant {
+    ledger: Arc<Ledger>,
+    kept: Grant,
+    withheld: Grant,
+    withheld_bytes_per_key: f64,
+    left_key_count: u64,
+}
+
+impl Balance {
+    pub fn is_spent(&self) -> bool {
+        self.free_bytes < signed(self.working_bytes / SPENT_PART)
+    }
+}
+
+impl Ledger {
+    /// § Whether a transfer that has stood still for `stalled` must release its memory. Never on a node with room.
+    pub fn abandons(&self, stalled: Duration, patience: Patience) -> bool {
+        let stalled_max = match patience {
+            Patience::Step => Duration::from_millis(750),
+            Patience::Phase => Duration::from_secs(5),
+        };
+        stalled >= stalled_max && {
+            let balance = self.balance();
+            balance.is_spent() || (balance.is_low() && stalled >= stalled_max * LOW_FACTOR)
+        }
+    }
+
+    /// Awaits one step of a transfer. `None` if the transfer is to be abandoned.
+    pub async fn unless_stalled<T>(&self, patience: Patience, step: impl Future<Output = T>) -> Option<T> {
+        // Time is counted in polls, so that a pause of this process does not count against the other side.
+        let (mut step, mut stalled) = (pin!(step), Duration::ZERO);
+        while !self.abandons(stalled, patience) {
+            if let Ok(result) = tokio::time::timeout(STALL_POLL, &mut step).await {
+                return Some(result);
+            }
+            stalled += STALL_POLL;
+        }
+        None
+    }
+}
+
+impl TransferGrant {
+    /// For a transfer that passes `key_count` keys of a group with `data_bytes`.
+    pub fn new(ledger: &Arc<Ledger>, key_count: u64, data_bytes: u64) -> Self {
+        let balance = ledger.balance();
+        let room_bytes = balance.working_bytes.min(balance.free_bytes.try_into().unwrap_or(0));
+        let share = data_bytes as f64 / balance.capacity_bytes.max(data_bytes).max(1) as f64;
+        let [mut kept, mut withheld] = [(); 2].map(|()| Grant::new(ledger, Part::Transfers));
+        // Without room there is nothing to withhold.
+        withheld.try_resize(((room_bytes / WITHHELD_PART) as f64 * share) as u64);
+        kept.record(ASKED_BYTES_MIN);
+        let withheld_bytes_per_key = withheld.bytes() as f64 / key_count.max(1) as f64;
+        Self { ledger: ledger.clone(), kept, withheld, withheld_bytes_per_key, left_key_count: key_count }
+    }
+
+    /// Another `key_count` keys are done, and the transfer now keeps `kept_bytes` of replaced records alive.
+    pub fn advance(&mut self, key_count: usize, kept_bytes: u64) {
+        self.left_key_count = self.left_key_count.saturating_sub(key_count as u64);
+        let withheld_bytes = (self.left_key_count as f64 * self.withheld_bytes_per_key) as u64;
+        self.withheld.try_resize(withheld_bytes - withheld_bytes % ASKED_BYTES_MIN);
+        self.kept.record((kept_bytes + 1).next_multiple_of(ASKED_BYTES_MIN));
+    }
+}
+
+impl Drop for TransferGrant {
+    fn drop(&mut self) {
+        self.ledger.note_transfer_end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    fn full() -> Arc<Ledger> {
+        let ledger = Arc::new(Ledger::new(256 * MB, None));
+        ledger.note_size(ledger.balance().capacity_bytes, 0);
+        ledger
+    }
+
+    fn take_all_room(ledger: &Arc<Ledger>) -> Grant {
+        let mut log = Grant::new(ledger, Part::Log);
+        log.record(ledger.balance().free_bytes.unsigned_abs());
+        log
+    }
+
+    #[test]
+    fn writers_that_have_used_up_the_room_get_more_as_the_transfer_advances() {
+        let ledger = full();
+        let mut transfer = TransferGrant::new(&ledger, 1024, ledger.balance().data_bytes);
+        let _log = take_all_room(&ledger);
+        for free_bytes in [5 * MB, 10 * MB] {
+            transfer.advance(512, 0);
+            assert_eq!(ledger.balance().free_bytes, signed(free_bytes));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_transfer_is_abandoned_only_for_lack_of_room() {
+        let ledger = full();
+        let step_of = |ms| ledger.unless_stalled(Patience::Step, tokio::time::sleep(Duration::from_millis(ms)));
+        assert!(step_of(60_000).await.is_some());
+        let _log = take_all_room(&ledger);
+        assert!(step_of(500).await.is_some() && step_of(1000).await.is_none());
+    }
+}

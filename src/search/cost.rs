@@ -1,0 +1,69 @@
+//! What a value will add to an index, judged before it is written. Every word and tag counts as new to the index.
+
+use super::content::FieldValue;
+use super::definition::{Definition, KeyType};
+use super::dictionary::new_term_bytes;
+use super::field::{Field, FieldKind, Flag};
+use super::memory::{Allowance, Shortage, tree_bytes};
+use super::prepared::{elements, for_each_term, pay_for_splitting, strings, text_bytes};
+
+/// A text of distinct words of two letters takes this much for each of its bytes.
+const TERMS_PER_BYTE: usize = 64;
+/// Limit on the bitmap that tells terms apart. It counts up to about ten times as many terms.
+const SKETCH_BITS_MAX: usize = 1 << 23;
+/// Stemming is slow and other writes wait for the estimate, so one stem stands for so many.
+const TERMS_PER_STEM: usize = 61;
+
+impl Definition {
+    /// A bound for a value, or a JSON text, of this length.
+    pub(crate) fn entry_bytes_max(&self, field: &Field, length: usize) -> usize {
+        match &field.kind {
+            _ if field.has(Flag::NoIndex) => 0,
+            FieldKind::Tag { .. } | FieldKind::Text { .. } => (length + 2) * TERMS_PER_BYTE,
+            FieldKind::Numeric | FieldKind::Geo => {
+                tree_bytes::<(u64, u32)>(if self.key_type == KeyType::Json { length / 2 } else { 1 })
+            }
+            FieldKind::Vector(spec) => spec.stored_bytes(),
+        }
+    }
+
+    /// An estimate that reads the whole value.
+    pub(crate) fn entry_bytes(
+        &self,
+        field: &Field,
+        value: &FieldValue,
+        memory: &dyn Allowance,
+    ) -> Result<usize, Shortage> {
+        pay_for_splitting(field, value, memory)?;
+        Ok(match (&field.kind, value) {
+            _ if field.has(Flag::NoIndex) => 0,
+            (FieldKind::Tag { .. } | FieldKind::Text { .. }, _) => {
+                strings(field, value).map_or(0, |strings| self.terms_bytes(field, &strings))
+            }
+            (FieldKind::Numeric | FieldKind::Geo, FieldValue::Json(matches)) => {
+                tree_bytes::<(u64, u32)>(elements(matches).count())
+            }
+            (FieldKind::Numeric | FieldKind::Geo | FieldKind::Vector(_), _) => self.entry_bytes_max(field, 0),
+        })
+    }
+
+    /// Counts distinct terms by linear counting: a term that sets a new bit also stands for those that have collided.
+    fn terms_bytes(&self, field: &Field, strings: &[&[u8]]) -> usize {
+        let bit_count = text_bytes(strings).next_power_of_two().clamp(64, SKETCH_BITS_MAX);
+        let (mut seen, mut clear_count, mut bytes) = (vec![0_u64; bit_count / 64], bit_count, 0);
+        let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
+        for_each_term(self, field, strings, |term| {
+            let bit = hasher.hash_one(&term[..]) as usize % bit_count;
+            if seen[bit / 64] & 1 << (bit % 64) == 0 {
+                seen[bit / 64] |= 1 << (bit % 64);
+                let is_sampled = clear_count.is_multiple_of(TERMS_PER_STEM);
+                let language = (is_sampled && field.is_stemmed()).then_some(self.language);
+                let term_bytes = new_term_bytes(None, &term);
+                let stems_bytes = TERMS_PER_STEM * (new_term_bytes(language, &term) - term_bytes);
+                bytes += (term_bytes + stems_bytes) * bit_count / clear_count;
+                clear_count -= 1;
+            }
+        });
+        bytes
+    }
+}

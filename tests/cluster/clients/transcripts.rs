@@ -1,0 +1,48 @@
+//! The transcripts of `tests/transcripts` over a socket: against a Kvorum node and against Redis 7.4.
+
+#[path = "../../transcripts/format.rs"]
+mod format;
+
+use std::time::{Duration, Instant};
+
+use self::format::{Runner, TRANSCRIPTS, check, print_reply};
+use crate::harness::oracle::Oracle;
+use crate::harness::{Cluster, Connection, eventually};
+
+/// Runs every transcript, each from an empty keyspace.
+fn run_all(runner: Runner, port: u16) {
+    let advance = |_: &mut Connection, ms| {
+        let start = Instant::now();
+        // What the transcript asks for: time itself is the condition.
+        eventually(
+            Duration::from_secs(60),
+            || "time passes".to_owned(),
+            || start.elapsed() >= Duration::from_millis(ms),
+        );
+    };
+    let call = |connection: &mut Connection, words: &[Vec<u8>]| {
+        connection.send(words).expect("sends");
+        print_reply(connection.reader()).expect("answers")
+    };
+    for (name, text) in TRANSCRIPTS {
+        let mut connection = Connection::open(port).expect("it accepts");
+        assert_eq!(connection.call(&["FLUSHALL"]).expect("answers").text(), "OK");
+        check(name, text, runner, &mut connection, advance, call);
+    }
+}
+
+#[test]
+fn a_node_answers_the_transcripts_as_the_command_table_does() {
+    let cluster = Cluster::start(1, &[]);
+    run_all(Runner::Kvorum, cluster.nodes[0].port);
+}
+
+#[test]
+fn a_real_redis_answers_the_transcripts() {
+    let Some(redis) = Oracle::start_known("redis-server-7.4", &["--cluster-enabled", "yes"]) else { return };
+    let mut connection = redis.connect();
+    connection.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).expect("answers");
+    let is_ok = || connection.call(&["CLUSTER", "INFO"]).expect("answers").text().contains("cluster_state:ok");
+    eventually(Duration::from_secs(20), || "Redis owns all slots".to_owned(), is_ok);
+    run_all(Runner::Redis, redis.port());
+}

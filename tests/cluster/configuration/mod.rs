@@ -1,0 +1,10 @@
+//! Flags, files, `CONFIG SET` and redis.conf, and what a node needs from its machine.
+
+mod announcing;
+mod cluster_settings;
+mod open_files;
+mod packaged_configs;
+mod persistence_requests;
+mod portable;
+mod redis_conf;
+mod settings;

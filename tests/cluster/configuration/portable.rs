@@ -1,0 +1,31 @@
+//! Whole nodes on the fallbacks that replace Linux's own features on macOS (`src/platform/linux.rs`).
+
+use crate::harness::{Cluster, Node};
+
+#[test]
+fn a_cluster_on_the_portable_fallbacks_keeps_its_data_through_a_crash() {
+    if !cfg!(debug_assertions) {
+        println!("skipped: only a build with debug assertions can switch to the fallbacks");
+        return;
+    }
+    let mut cluster = Cluster::prepare(3, &["--log-segment-bytes", "1mb"]);
+    cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_PORTABLE", "1"));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    // Larger than the send buffer, and together more than one segment.
+    let (keys, value) = (["a", "b", "c", "d"], "x".repeat(600_000));
+    let mut client = cluster.client();
+    for key in keys {
+        assert_eq!(client.call(&["SET", key, &value]).unwrap().text(), "OK");
+    }
+    let memory = cluster.nodes[0].ask(&["INFO", "memory"]).text();
+    assert!(memory.contains("used_memory_rss:0\r\n"), "the node does not read /proc: {memory}");
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let mut client = cluster.client();
+    for key in keys {
+        assert!(client.call(&["GET", key]).unwrap().text() == value, "{key}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Many small demands that add up on a full node: forwarded calls, stalled clients, and the elements of a reply.
+
+use std::io::BufRead;
+
+use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
+use crate::harness::cgroup::check_within_limit;
+use crate::harness::proxies::start_proxy;
+use crate::harness::{encode, eventually};
+
+#[test]
+fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
+    let mut cluster = start(128, "volatile-lru");
+    let (proxies, node) = ([(); 5].map(|()| start_proxy(&cluster, &[])), &mut cluster.nodes[0]);
+    let value = &"v".repeat(400_000);
+    fill(node);
+    let mut clients: Vec<_> = proxies.iter().cycle().take(250).map(connect).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(call(client, &["DEL", "k"]), "0"));
+    for (request, reply) in [(encode(&["SET", "k", value]), "OK"), (encode(&["GET", "k"]), value)] {
+        std::thread::scope(|scope| {
+            for client in &mut clients {
+                scope.spawn(|| {
+                    client.send_raw(&request).unwrap();
+                    assert!(client.receive().expect("the node answers").text() == reply);
+                });
+            }
+        });
+    }
+    check_within_limit(node);
+}
+
+#[test]
+fn a_first_request_does_not_wait_until_the_half_sent_ones_around_it_are_closed() {
+    let mut cluster = start(128, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    let half = &encode(&["SET", "k", &"v".repeat(500_000)])[..20_000];
+    let whole = encode(&["SET", "k", &"v".repeat(30_000)]);
+    let mut clients: Vec<_> = (0..301).map(|_| connect(node)).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.send_raw(if number == 150 { &whole } else { half }).unwrap();
+    }
+    assert_eq!(clients[150].receive().unwrap().text(), "OK");
+    assert!(info(node, "evicted_clients") < 100);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_node_leaves_little_in_the_socket_of_a_client_that_does_not_read() {
+    let mut cluster = start(128, "volatile-lru");
+    let node = &mut cluster.nodes[0];
+    assert_eq!(call(&mut connect(node), &["SET", "k", &"v".repeat(1_500_000)]), "OK");
+    fill(node);
+    let mut client = connect(node);
+    client.send(&["GET", "k"]).unwrap();
+    client.reader().fill_buf().unwrap();
+    // The kernel would take the whole reply, and hide the client from the review.
+    let is_held = |line: &str| line.starts_with("kvorum_client_buffers_bytes ") && !line.ends_with(" 0");
+    let is_noticed = || node.ask_http("/metrics").lines().any(is_held) || info(node, "evicted_clients") > 0;
+    eventually(WAIT, || node.ask(&["INFO"]).text(), is_noticed);
+}
+
+#[test]
+fn a_reply_of_integers_is_refused_if_it_has_no_room() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let (client, push) = (&mut connect(node), [&["RPUSH", "list"][..], &vec!["1"; 50_000]].concat());
+    (1..=100).for_each(|round| assert_eq!(call(client, &push), (round * 50_000).to_string()));
+    fill(node);
+    assert!(call(client, &["LPOS", "list", "1", "COUNT", "0"]) == NO_MEMORY);
+    assert_eq!(call(client, &["LPOS", "list", "1", "RANK", "-2", "COUNT", "2"]), "4999998 4999997");
+    check_within_limit(node);
+}

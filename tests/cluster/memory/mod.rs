@@ -1,0 +1,24 @@
+//! `maxmemory`, eviction, client buffers, the resident size, and storage in memory.
+
+mod amplification;
+mod client_memory;
+#[cfg(target_os = "linux")]
+mod crowds;
+mod eviction;
+#[cfg(target_os = "linux")]
+mod full_node_clients;
+#[cfg(target_os = "linux")]
+mod indexes;
+#[cfg(target_os = "linux")]
+mod large_slots;
+mod memory_storage;
+#[cfg(target_os = "linux")]
+mod oversized;
+#[cfg(target_os = "linux")]
+mod resident_size;
+#[cfg(target_os = "linux")]
+mod restarts;
+#[cfg(target_os = "linux")]
+mod transfers;
+mod unread;
+mod used_memory;

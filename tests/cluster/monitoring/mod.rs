@@ -1,0 +1,9 @@
+//! Health checks, metrics and the status page.
+
+mod hot_keys;
+mod node_readiness;
+mod probes;
+mod status_page;
+mod user_text;
+mod verdicts;
+mod write_stages;

@@ -1,0 +1,12 @@
+//! Founding a cluster, adding and removing nodes, moving slots, and zones.
+
+mod absences;
+mod addresses;
+mod formation;
+mod growing;
+mod moves;
+mod replaced_binary;
+mod set_groups;
+mod stale_names;
+mod tools;
+mod zones;

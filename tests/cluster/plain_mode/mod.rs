@@ -1,0 +1,8 @@
+//! Several nodes that look like one Redis server, and their Sentinel port.
+
+mod forwarding;
+mod keyspace;
+mod pushes;
+mod restarts;
+mod sentinel;
+mod server;

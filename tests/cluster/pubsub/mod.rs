@@ -1,0 +1,6 @@
+//! What a node pushes to clients: messages, notifications, MONITOR and invalidations.
+
+mod channels;
+mod monitor;
+mod notifications;
+mod tracking;

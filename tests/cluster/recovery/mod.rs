@@ -1,0 +1,8 @@
+//! Full disks, lost files, old copies and lost quorums.
+
+mod full_disk;
+mod large_data;
+mod low_disk;
+mod reset_groups;
+mod retention;
+mod rollback;

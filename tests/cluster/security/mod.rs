@@ -1,0 +1,9 @@
+//! Passwords, users, the proofs between nodes, and file modes. `tls/` has certificates.
+
+mod acl;
+mod acl_cluster;
+mod file_modes;
+mod passwords;
+mod peer_auth;
+mod renamed_commands;
+mod withdrawn_access;

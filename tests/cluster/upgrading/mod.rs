@@ -1,0 +1,5 @@
+//! Rolling upgrades from earlier releases, and the data that those stored.
+
+mod level_3_writes;
+mod stored_data;
+mod upgrades;

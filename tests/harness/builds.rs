@@ -1,0 +1,80 @@
+//! Nodes of earlier and later releases.
+//!
+//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_4` may name binaries of those releases. Without them, this build stands in:
+//! it then knows only the release's feature level and speaks only its peer protocol.
+
+use kvorum::raft::known_level;
+
+use super::flags::AT_EASE;
+use super::membership::status;
+use super::{Cluster, KVORUM, LIMIT, Node, eventually, eventually_with_backoff};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    Release01,
+    Release02,
+    Release03,
+    Release04,
+    Current,
+    /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
+    OtherHash,
+    /// A later release, which knows one more feature level.
+    Next,
+}
+
+impl Build {
+    pub fn level(self) -> u64 {
+        match self {
+            Self::Release01 => 1,
+            Self::Release02 => 2,
+            Self::Release03 => 3,
+            Self::Release04 => 4,
+            Self::Current | Self::OtherHash => known_level().into(),
+            Self::Next => Self::Current.level() + 1,
+        }
+    }
+
+    fn program(self) -> String {
+        let variable = format!("KVORUM_RELEASE_0_{}", self.level());
+        std::env::var(&variable).unwrap_or_else(|_| {
+            if self.level() < Self::Current.level() {
+                println!("{variable} is not set: this build stands in for that release");
+            }
+            KVORUM.to_owned()
+        })
+    }
+}
+
+pub fn start_as(node: &mut Node, build: Build) {
+    node.program[0] = build.program();
+    let pretended = if build.level() == Build::Current.level() { String::new() } else { build.level().to_string() };
+    node.set_environment("_KVORUM_LEVEL", &pretended);
+    node.set_environment("_KVORUM_HASH_VARIANT", if build == Build::OtherHash { "1" } else { "" });
+    node.start();
+}
+
+pub fn start_cluster(builds: &[Build]) -> Cluster {
+    let mut cluster = Cluster::prepare(builds.len(), &[&AT_EASE[..], &["--log-bytes-max", "1mb"]].concat());
+    cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, *build));
+    wait_all_ready(&cluster);
+    cluster
+}
+
+pub fn wait_all_ready(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        eventually(LIMIT, || node.log(), || node.ask_http("/readyz").starts_with("HTTP/1.0 200"));
+    }
+}
+
+pub fn level_at(node: &Node) -> u64 {
+    let status = status(node);
+    assert!(status.is_object(), "the node has no status\n{}", node.log());
+    status["feature_level"].as_u64().unwrap_or(1)
+}
+
+pub fn wait_for_latest_level(cluster: &Cluster) {
+    cluster
+        .nodes
+        .iter()
+        .for_each(|node| eventually_with_backoff(LIMIT, || node.log(), || level_at(node) == Build::Current.level()));
+}

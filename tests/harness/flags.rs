@@ -1,0 +1,17 @@
+//! Flags that many tests start their nodes with.
+
+use super::length::ByLength;
+
+/// Elections for want of processor time, where many nodes share two cores, are not what these tests are about.
+pub const AT_EASE: [&str; 6] =
+    ["--heartbeat-ms", "200", "--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
+
+/// For tests that move hundreds of slots. A move between groups of one replica costs a third of the processor time.
+pub const REPLICAS_FOR_MANY_MOVES: ByLength<[&str; 2]> =
+    ByLength { short: ["--replicas", "1"], long: ["--replicas", "3"] };
+
+pub const PLAIN: &[&str] = &["--cluster-enabled", "no"];
+/// For tests that ask each node for the keys it leads, or count on moves: a busy machine must cause no election.
+pub const STEADY: &[&str] = &["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
+
+pub const SMALL_FILES: &[&str] = &["--log-segment-bytes", "1mb", "--log-bytes-max", "1mb"];

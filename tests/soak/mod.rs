@@ -1,0 +1,20 @@
+//! Keeps clusters full within real memory limits. No process may be killed, and a cache may refuse no small write.
+//!
+//! `drift` is the soak itself, and `cases` has short loads of one kind each. Both run a `site` of limited nodes under a
+//! `load`. A seed repeats the requests and the order of the `events`, but not the operating system's timing.
+//!
+//! | Variable | Sets |
+//! |---|---|
+//! | `KVORUM_SOAK_SEED` | The seed |
+//! | `KVORUM_SOAK_BINARY` | Another binary than this build's |
+//! | `KVORUM_SOAK_FLAGS` | Further flags of the nodes |
+//! | `KVORUM_SOAK_HALF_CORE=true` | Half a core for each process |
+//! | `KVORUM_SOAK_STORAGE`, `KVORUM_SOAK_GROUPS`, `KVORUM_SOAK_LIMIT_MIB` | The cluster of `drift` |
+
+mod cases;
+mod drift;
+mod events;
+mod load;
+mod recorder;
+mod site;
+mod types;
