@@ -1,7 +1,7 @@
-"""Peak resident size of nodes under `maxmemory`, and how much memory a node gives back.
+"""Peak resident size of full caches under `memory-limit`, and how much memory a node gives back.
 
-Write scenarios: three nodes take ten times `maxmemory` in SETs of new keys from many pipelined clients. Each node's
-peak resident size (VmHWM) is compared with 1.15 x maxmemory + 100 MB. Sizes are in units of 2^20 bytes, as in `200mb`.
+Write scenarios: three nodes take six times their limit in SETs of new keys from many pipelined clients. No node's peak
+resident size (VmHWM) may be above that limit. Sizes are in units of 2^20 bytes, as in `330mb`.
 
 The other scenarios measure empty nodes, the resident size after most keys are deleted, flushed or expired, and SET
 throughput with and without eviction. The exit status is 1 if a node passes its bound, or a client sees an error.
@@ -10,24 +10,21 @@ throughput with and without eviction. The exit status is 1 if a node passes its 
 import argparse
 import binascii
 import itertools
-import os
 import random
-import re
-import shutil
 import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
-MB = 1 << 20
-KEY_SLOTS = 16384
+from harness.client import KEY_SLOTS, cli, connect, encode, exchange, key_slots, send_all
+from harness.nodes import MB, Node, cluster, wait_for, wait_until_spread
+from harness.options import make_parser
+
 # What a key of 16 bytes and its record take beside the value.
 KEY_BYTES = 36
 CLIENTS = 48
@@ -35,16 +32,6 @@ EMPTY_BYTES_MAX = 30 * MB
 # How far above its empty size a node may stay after deletes, beside the remaining data, and how long it may take.
 LEFT_BYTES_MAX = 12 * MB
 RETURN_SECONDS_MAX = 60
-
-
-@dataclass(frozen=True)
-class Options:
-    binary: str
-    port: int
-    maxmemory: int
-    policy: str
-    times: float
-    flags: list[str]
 
 
 @dataclass(frozen=True)
@@ -70,101 +57,19 @@ WRITES = {
 }
 
 
-def encode(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-
-
-def ask(port: int, *words: str) -> str:
-    command = ["redis-cli", "-p", str(port), *words]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
-
-
-def wait_for(condition: Callable[[], bool], seconds: float) -> bool:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.05)
-    return True
-
-
-def exchange(connection: socket.socket, requests: bytes, count: int) -> bytes:
-    """The replies must be one line each."""
-    connection.sendall(requests)
-    replies = b""
-    while replies.count(b"\n") < count:
-        more = connection.recv(1 << 16)
-        if not more:
-            raise ConnectionResetError("the node closed the connection")
-        replies += more
-    return replies
-
-
-class Node:
-    def __init__(self, command: list[str], port: int, log: str) -> None:
-        self.command, self.port, self.log = command, port, log
-        self.earlier_peak = 0
-        self.start()
-
-    def start(self) -> None:
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
-
-    def kill(self) -> None:
-        if self.process.poll() is None:
-            self.earlier_peak = self.peak()
-            self.process.kill()
-            self.process.wait()
-
-    def status(self, name: str) -> int:
-        with open(f"/proc/{self.process.pid}/status") as status:
-            return next(int(line.split()[1]) * 1024 for line in status if line.startswith(name))
-
-    def resident(self) -> int:
-        return self.status("VmRSS:")
-
-    def peak(self) -> int:
-        return max(self.earlier_peak, self.status("VmHWM:"))
-
-    def groups(self, field: str) -> list[int]:
-        """One of INFO's figures for each replica."""
-        return [int(figure) for figure in re.findall(rf"(?m)^group_\d+:.*\b{field}=(\d+)", ask(self.port, "info"))]
-
-
 @contextmanager
-def cluster(options: Options, count: int, flags: list[str], has_slot_map: bool = True) -> Iterator[list[Node]]:
-    directory = tempfile.mkdtemp(prefix="kvorum-bounded-")
-    ports = range(options.port, options.port + count)
-    peers = ["--initial-cluster", ",".join(f"127.0.0.1:{port}" for port in ports)] if count > 1 else []
-    nodes: list[Node] = []
-    try:
-        for port in ports:
-            place = os.path.join(directory, str(port))
-            command = [options.binary, "server", "--port", str(port), "--data-dir", place, *peers, *flags]
-            command += ["--peer-port", str(port + 10), "--http-port", str(port + 20)]
-            nodes.append(Node(command + options.flags, port, place + ".log"))
-        info = ["cluster", "info"] if has_slot_map else ["cluster", "kvorum", "info"]
-        if not wait_for(lambda: all("cluster_state:ok" in ask(port, *info) for port in ports), 60):
-            sys.exit("bounded: the cluster did not form")
-        if has_slot_map:
-            wait_for(lambda: len(set(leaders(nodes))) == count, 20)
+def running(options: argparse.Namespace, count: int, flags: list[str]) -> Iterator[list[Node]]:
+    with cluster(options.kvorum, options.port, count, flags + options.kvorum_flags.split()) as nodes:
+        wait_until_spread(nodes)
         yield nodes
-    finally:
-        for node in nodes:
-            node.kill()
-        shutil.rmtree(directory, ignore_errors=True)
 
 
-def leaders(nodes: list[Node]) -> list[int]:
-    """The port that serves each key slot; 0 where none is known."""
-    ports = [0] * KEY_SLOTS
-    text = next(filter(None, (ask(node.port, "cluster", "nodes") for node in nodes)), "")
-    for fields in (line.split() for line in text.splitlines() if "@" in line):
-        port = int(fields[1].split("@")[0].rsplit(":", 1)[1])
-        for ends in (field.split("-") for field in fields[8:] if field[0].isdigit()):
-            first, last = int(ends[0]), int(ends[-1])
-            ports[first : last + 1] = [port] * (last - first + 1)
-    return ports
+def leaders(nodes: list[Node]) -> dict[int, int]:
+    """The port that serves each key slot, as the first node that answers knows it."""
+    for node in nodes:
+        with suppress(ConnectionError):
+            return {slot: port for port, slots in key_slots(node.port).items() for slot in slots}
+    return {}
 
 
 class Load:
@@ -182,7 +87,7 @@ class Load:
         self.broken = 0
 
     def port_of(self, tag: bytes) -> int:
-        return self.ports[binascii.crc_hqx(tag, 0) % KEY_SLOTS]
+        return self.ports.get(binascii.crc_hqx(tag, 0) % KEY_SLOTS, 0)
 
     def refresh(self) -> None:
         time.sleep(0.05)
@@ -204,7 +109,7 @@ class Load:
         while not is_done():
             port = self.port_of(random.choice(self.tags))
             try:
-                with socket.create_connection(("127.0.0.1", port or self.nodes[0].port), timeout=60) as connection:
+                with connect(port or self.nodes[0].port) as connection:
                     self.write(connection, self.prepare(port, size), size, is_done)
             except OSError:
                 self.broken += 1
@@ -255,9 +160,9 @@ def interrupt(load: Load, kill_bytes: float, start_bytes: float) -> None:
     victim.start()
 
 
-def write_scenario(options: Options, name: str) -> bool:
-    writes, total = WRITES[name], options.times * options.maxmemory
-    with cluster(options, 3, ["--maxmemory", str(options.maxmemory), "--maxmemory-policy", options.policy]) as nodes:
+def write_scenario(options: argparse.Namespace, name: str) -> bool:
+    writes, total = WRITES[name], options.times * options.limit
+    with running(options, 3, ["--memory-limit", str(options.limit), "--maxmemory-policy", options.policy]) as nodes:
         load, terms, began = Load(nodes, writes.one_tag), sum(nodes[0].groups("term")), time.monotonic()
         outage = threading.Thread(target=interrupt, args=(load, *(total * share for share in writes.outage or ())))
         if writes.outage:
@@ -269,15 +174,13 @@ def write_scenario(options: Options, name: str) -> bool:
             outage.join()
         caught_up = wait_for(lambda: len({tuple(node.groups("applied")) for node in nodes}) == 1, 60)
         changes, peaks = sum(nodes[0].groups("term")) - terms, [node.peak() for node in nodes]
-        installs = 0
-        for node in nodes:
-            with open(node.log) as log:
-                installs += log.read().count("installed a snapshot")
-    bound = 1.15 * options.maxmemory + 100 * MB
+        data_bytes = sum(nodes[0].groups("bytes"))
+        installs = sum(node.log.read_text().count("installed a snapshot") for node in nodes)
     undisturbed = bool(writes.outage) or changes + load.broken == 0
-    passed = max(peaks) <= bound and not load.errors and undisturbed and caught_up
+    passed = max(peaks) <= options.limit and not load.errors and undisturbed and caught_up
     print(
-        f"{name:14} peak {' '.join(f'{peak / MB:4.0f}' for peak in peaks)} of {bound / MB:.0f} MB, "
+        f"{name:14} peak {' '.join(f'{peak / MB:4.0f}' for peak in peaks)} of {options.limit_mb} MB, "
+        f"{data_bytes / MB:.0f} MB of data, "
         f"{load.sets / seconds:7.0f} SET/s, {load.bytes / seconds / MB:4.0f} MB/s, {load.errors.total()} errors, "
         f"{load.broken} failed connections, {changes} leader changes, {installs} snapshots installed"
         f"{'' if caught_up else ', not caught up'}{'' if passed else '  FAILED'}"
@@ -287,18 +190,18 @@ def write_scenario(options: Options, name: str) -> bool:
     return passed
 
 
-def throughput_scenario(options: Options, name: str) -> bool:
+def throughput_scenario(options: argparse.Namespace, name: str) -> bool:
     """Both runs of a round write new keys, the second at a limit of what the first has stored."""
     free, evicting = [], []
-    with cluster(options, 3, ["--maxmemory-policy", options.policy]) as nodes:
+    with running(options, 3, ["--maxmemory-policy", options.policy]) as nodes:
         load = Load(nodes, one_tag=False)
         for _ in range(3):
-            ask(options.port, "config", "set", "maxmemory", "0")
+            cli(options.port, "config", "set", "maxmemory", "0")
             for node in nodes:
-                ask(node.port, "flushall")
+                cli(node.port, "flushall")
             load.rate(64, 1)
             free.append(load.rate(64, 3))
-            ask(options.port, "config", "set", "maxmemory", str(sum(nodes[0].groups("bytes"))))
+            cli(options.port, "config", "set", "maxmemory", str(sum(nodes[0].groups("bytes"))))
             load.rate(64, 1)
             evicting.append(load.rate(64, 3))
     with_limit, without = statistics.median(evicting), statistics.median(free)
@@ -306,24 +209,16 @@ def throughput_scenario(options: Options, name: str) -> bool:
     return not load.errors
 
 
-def empty_scenario(options: Options, name: str) -> bool:
+def empty_scenario(options: argparse.Namespace, name: str) -> bool:
     sizes = []
     for count in (1, 3):
-        with cluster(options, count, []) as nodes:
+        with running(options, count, []) as nodes:
             time.sleep(2)
             sizes.append(max(node.resident() for node in nodes))
     passed = max(sizes) <= EMPTY_BYTES_MAX
     verdict = "" if passed else "  FAILED"
     print(f"{name:14} {sizes[0] / MB:.1f} MB alone, {sizes[1] / MB:.1f} MB as one of three{verdict}")
     return passed
-
-
-def send_all(port: int, requests: Iterable[bytes]) -> None:
-    remaining = iter(requests)
-    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
-        while batch := list(itertools.islice(remaining, 500)):
-            if b"-" in (replies := exchange(connection, b"".join(batch), len(batch))):
-                sys.exit(f"bounded: {replies[replies.index(b'-') :][:100]!r}")
 
 
 # Keys, value size, and the request that removes a key. Without a request, FLUSHALL removes all.
@@ -336,18 +231,18 @@ REMOVALS: dict[str, tuple[int, int, tuple[bytes, ...] | None]] = {
 }
 
 
-def removal_scenario(options: Options, name: str) -> bool:
+def removal_scenario(options: argparse.Namespace, name: str) -> bool:
     """Removes 99 % of the keys, chosen at random."""
     count, size, request = REMOVALS[name]
     keys = [b"key:%012d" % number for number in range(count)]
-    with cluster(options, 1, []) as [node]:
+    with running(options, 1, []) as [node]:
         empty = node.resident()
         send_all(node.port, (encode(b"SET", key, b"v" * size) for key in keys))
         full, left = node.resident(), count // 100 if request else 0
         if request:
             send_all(node.port, (encode(request[0], key, *request[1:]) for key in random.sample(keys, count - left)))
         else:
-            ask(node.port, "flushall")
+            cli(node.port, "flushall")
         began, bound = time.monotonic(), empty + left * (KEY_BYTES + size) + LEFT_BYTES_MAX
         passed = wait_for(lambda: node.resident() <= bound, RETURN_SECONDS_MAX)
         seconds = time.monotonic() - began
@@ -359,7 +254,7 @@ def removal_scenario(options: Options, name: str) -> bool:
     return passed
 
 
-SCENARIOS: dict[str, Callable[[Options, str], bool]] = {
+SCENARIOS: dict[str, Callable[[argparse.Namespace, str], bool]] = {
     "empty": empty_scenario,
     **dict.fromkeys(REMOVALS, removal_scenario),
     **dict.fromkeys(WRITES, write_scenario),
@@ -370,20 +265,17 @@ DEFAULT_SCENARIOS = [name for name in SCENARIOS if name not in ("1kb", "40kb", "
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("kvorum", help="the binary")
+    parser = make_parser(__doc__, port=19000)
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=DEFAULT_SCENARIOS, metavar="SCENARIO",
                         help=", ".join(SCENARIOS))  # fmt: skip
-    parser.add_argument("--maxmemory-mb", type=int, default=200)
+    parser.add_argument("--limit-mb", type=int, default=330)
     parser.add_argument("--policy", default="allkeys-lru")
-    parser.add_argument("--times", type=float, default=10, help="bytes written, in multiples of maxmemory")
+    parser.add_argument("--times", type=float, default=6, help="bytes written, in multiples of the limit")
     parser.add_argument("--kvorum-flags", default="")
-    parser.add_argument("--port", type=int, default=19000)
-    given = parser.parse_args()
-    binary, flags = os.path.abspath(given.kvorum), given.kvorum_flags.split()
-    options = Options(binary, given.port, given.maxmemory_mb * MB, given.policy, given.times, flags)
+    options = parser.parse_args()
+    options.limit = options.limit_mb * MB
     results = []
-    for name in given.only:
+    for name in options.only:
         results.append(SCENARIOS[name](options, name))
         sys.stdout.flush()
     sys.exit(0 if all(results) else 1)

@@ -1,7 +1,7 @@
 """Runs the same loads on Kvorum, Valkey and Redis in interleaved rounds, and prints a Markdown table.
 
 Progress goes to standard error. The systems that wait for their turn keep running, since paused nodes would hold
-elections afterwards. bench/README.md describes the method, and compare_suites.py lists the systems and loads.
+elections afterwards. bench/README.md describes the method, and comparison/suites.py lists the systems and loads.
 """
 
 import argparse
@@ -16,13 +16,13 @@ from dataclasses import asdict
 from functools import partial
 from typing import TypeVar
 
-import compare_options
-from compare_plot import draw
-from compare_programs import Program, build_kvorum, find, identify
-from compare_results import Results, latency_table, throughput_table
-from compare_servers import NODES_MAX, Servers, start
-from compare_suites import Load
-from compare_tools import BullMq, Figures, KvorumLoad, RedisBenchmark, RunError
+from comparison import options as compare_options
+from comparison.plot import draw
+from comparison.results import Results, latency_table, throughput_table
+from comparison.servers import NODES_MAX, Servers, start
+from comparison.suites import Load
+from comparison.tools import BullMq, Figures, KvorumLoad, RedisBenchmark, RunError
+from harness.programs import Program, build_kvorum, find, identify
 from systems import load_binary
 
 ATTEMPTS_MAX = 3

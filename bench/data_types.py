@@ -10,19 +10,17 @@ scaling     The node's processor time per operation on collections of 100,000 an
 
 import argparse
 import itertools
-import os
 import random
 import re
-import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
 
-from bounded import Node, Options, ask, cluster, encode, exchange, send_all, wait_for
+from harness.client import cli, connect, encode, exchange, send_all
+from harness.nodes import Node, cluster, launcher, leader_of, pause_rebalance, wait_for, wait_until_spread
+from harness.options import make_parser
 
 # For each type: the command that adds elements, the words of element n, and the commands that count and read them.
 TYPES: dict[str, tuple[bytes, Callable[[int], list[bytes]], str, list[str]]] = {
@@ -43,22 +41,17 @@ def additions(kind: str, key: bytes, numbers: range) -> Iterator[bytes]:
         yield encode(command, key, *(word for number in numbers[start : start + 100] for word in words(number)))
 
 
-def leader_of(nodes: list[Node], key: str) -> Node:
-    return next(node for node in nodes if not ask(node.port, "type", key).startswith("MOVED"))
-
-
 def snapshot_count(node: Node) -> int:
-    with open(node.log) as log:
-        return log.read().count("wrote a snapshot")
+    return node.log.read_text().count("wrote a snapshot")
 
 
 def move_while_writing(nodes: list[Node], kind: str, count: int) -> int:
     """Returns the number of elements afterwards."""
-    _, slot, _, group = ask(nodes[0].port, "cluster", "hashslot", kind).split()[:4]
+    _, slot, _, group = cli(nodes[0].port, "cluster", "hashslot", kind).split()[:4]
     target, port, added = "1" if group != "1" else "2", leader_of(nodes, kind).port, [count]
 
     def write() -> None:
-        with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+        with connect(port) as connection:
             for request in additions(kind, kind.encode(), range(count, 1 << 26)):
                 if exchange(connection, request, 1).startswith(b"-"):
                     return
@@ -67,7 +60,7 @@ def move_while_writing(nodes: list[Node], kind: str, count: int) -> int:
 
     writer = threading.Thread(target=write)
     writer.start()
-    ask(nodes[0].port, "cluster", "kvorum", "move", slot, target)
+    cli(nodes[0].port, "cluster", "kvorum", "move", slot, target)
     writer.join()
     return added[0]
 
@@ -77,7 +70,7 @@ def stress(nodes: list[Node], kind: str, count: int) -> bool:
     leader, (length, (read, *bounds)) = leader_of(nodes, kind), TYPES[kind][2:]
     send_all(leader.port, additions(kind, kind.encode(), range(count)))
     times.append(time.monotonic())
-    is_whole = ask(leader.port, read, kind, *bounds).count("\n") == count
+    is_whole = cli(leader.port, read, kind, *bounds).count("\n") == count
     times.append(time.monotonic())
     # The second snapshot from now begins after the last element was added.
     before = snapshot_count(leader)
@@ -86,9 +79,9 @@ def stress(nodes: list[Node], kind: str, count: int) -> bool:
     times.append(time.monotonic())
     count = move_while_writing(nodes, kind, count)
     times.append(time.monotonic())
-    is_whole &= ask(leader_of(nodes, kind).port, length, kind).strip() == str(count)
-    is_whole &= wait_for(lambda: len({ask(node.port, "debug", "digest") for node in nodes}) == 1, 120)
-    ask(leader_of(nodes, kind).port, "del", kind)
+    is_whole &= cli(leader_of(nodes, kind).port, length, kind).strip() == str(count)
+    is_whole &= wait_for(lambda: len({cli(node.port, "debug", "digest") for node in nodes}) == 1, 120)
+    cli(leader_of(nodes, kind).port, "del", kind)
     time.sleep(2)
     changes = sum(nodes[0].groups("term")) - terms
     steps = zip(["filled", "read", "snapshotted", "moved"], itertools.pairwise(times), strict=True)
@@ -97,41 +90,11 @@ def stress(nodes: list[Node], kind: str, count: int) -> bool:
     return is_whole and changes == 0
 
 
-def huge(options: Options, given: argparse.Namespace) -> bool:
-    with cluster(options, 3, []) as nodes:
-        # The scheduler would move leaders and slots to even out the load.
-        pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
-        subprocess.run(pause, check=True)
-        return all([stress(nodes, kind, given.elements) for kind in ("hash", "list", "zset")])
-
-
-@contextmanager
-def valkey(binary: str, port: int, flags: list[str]) -> Iterator[None]:
-    with tempfile.TemporaryDirectory() as directory:
-        command = [binary, "--port", str(port), "--bind", "127.0.0.1", "--dir", directory, "--save", "", *flags]
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        try:
-            wait_for(lambda: "PONG" in ask(port, "ping"), 10)
-            yield
-        finally:
-            process.kill()
-            process.wait()
-
-
-@contextmanager
-def valkey_cluster(binary: str, ports: range, replicas: int) -> Iterator[None]:
-    def is_ready() -> bool:
-        online = sum(ask(port, "info", "replication").count("state=online") for port in ports)
-        is_up = all("cluster_state:ok" in ask(port, "cluster", "info") for port in ports)
-        return is_up and online == len(ports) * replicas // (replicas + 1)
-
-    with ExitStack() as stack:
-        for port in ports:
-            stack.enter_context(valkey(binary, port, ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]))
-        create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports)]
-        subprocess.run([*create, "--cluster-replicas", str(replicas), "--cluster-yes"], capture_output=True, check=True)
-        wait_for(is_ready, 60)
-        yield
+def huge(options: argparse.Namespace) -> bool:
+    with cluster(options.kvorum, options.port, 3) as nodes:
+        wait_until_spread(nodes)
+        pause_rebalance(options.kvorum, options.port)
+        return all([stress(nodes, kind, options.elements) for kind in ("hash", "list", "zset")])
 
 
 def rate(benchmark: str, port: int, test: str) -> float:
@@ -148,27 +111,30 @@ def rate(benchmark: str, port: int, test: str) -> float:
         requests = int(min(per_second * RUN_SECONDS_MIN * 1.5, requests * 50))
 
 
-def throughput(options: Options, given: argparse.Namespace) -> bool:
-    ports = range(options.port + 100, options.port + 109)
-    with cluster(options, 3, []), valkey_cluster(given.valkey, ports, replicas=2):
+def throughput(options: argparse.Namespace) -> bool:
+    with launcher() as launch:
+        wait_until_spread(launch.kvorum(options.kvorum, options.port, 3))
+        launch.valkey_cluster(options.valkey, options.port + 100, 9)
         for test in WRITES + READS:
-            ours, theirs = (rate(given.benchmark, port, test) for port in (options.port, ports[0]))
+            ours, theirs = (rate(options.benchmark, options.port + step, test) for step in (0, 100))
             print(f"{test:11} {ours:8.0f} against {theirs:8.0f} requests/s: {ours / theirs:.2f}", flush=True)
     return True
 
 
 def bytes_per_element(port: int, kind: str, keys: int, elements: int) -> float:
     def used() -> int:
-        return int(re.findall(r"used_memory:(\d+)", ask(port, "info", "memory"))[0])
+        return int(re.findall(r"used_memory:(\d+)", cli(port, "info", "memory"))[0])
 
-    ask(port, "flushall", "sync")
+    cli(port, "flushall", "sync")
     before = used()
     send_all(port, (request for key in range(keys) for request in additions(kind, b"key:%08d" % key, range(elements))))
     return (used() - before) / (keys * elements)
 
 
-def sizes(options: Options, given: argparse.Namespace) -> bool:
-    with cluster(options, 1, []), valkey(given.valkey, options.port + 100, []):
+def sizes(options: argparse.Namespace) -> bool:
+    with launcher() as launch:
+        launch.kvorum(options.kvorum, options.port, 1)
+        launch.valkey(options.valkey, options.port + 100)
         for kind, (keys, elements) in itertools.product(TYPES, [(20_000, 10), (1, 200_000)]):
             ours, theirs = (bytes_per_element(options.port + step, kind, keys, elements) for step in (0, 100))
             print(f"{kind:5} of {elements:6}: {ours:5.1f} against {theirs:5.1f} bytes per element", flush=True)
@@ -177,12 +143,7 @@ def sizes(options: Options, given: argparse.Namespace) -> bool:
 
 def microseconds_per_operation(node: Node, kind: str, elements: int) -> float:
     """Each operation overwrites or finds a random element that exists."""
-
-    def processor_seconds() -> float:
-        with open(f"/proc/{node.process.pid}/stat") as stat:
-            return sum(map(int, stat.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
-
-    ask(node.port, "flushall")
+    cli(node.port, "flushall")
     send_all(node.port, additions(kind, b"k", range(elements)))
     command, words = TYPES[kind][:2]
     numbers = random.choices(range(elements), k=300_000)
@@ -190,14 +151,14 @@ def microseconds_per_operation(node: Node, kind: str, elements: int) -> float:
         requests = [encode(b"LSET", b"k", b"%d" % number, *words(number)) for number in numbers]
     else:
         requests = [encode(command, b"k", *words(number)) for number in numbers]
-    before = processor_seconds()
+    before = node.cpu_seconds()
     send_all(node.port, requests)
-    return (processor_seconds() - before) * 1e6 / len(requests)
+    return (node.cpu_seconds() - before) * 1e6 / len(requests)
 
 
-def scaling(options: Options, given: argparse.Namespace) -> bool:
+def scaling(options: argparse.Namespace) -> bool:
     # Without snapshots, whose cost follows the size of the data.
-    with cluster(options, 1, ["--appendfsync", "no", "--log-bytes-max", "4gb"]) as [node]:
+    with cluster(options.kvorum, options.port, 1, ["--appendfsync", "no", "--log-bytes-max", "4gb"]) as [node]:
         for kind in TYPES:
             small, large = (microseconds_per_operation(node, kind, elements) for elements in (100_000, 1_000_000))
             print(f"{kind:5} {small:.2f} us, then {large:.2f} us: {large / small:.2f}", flush=True)
@@ -208,16 +169,13 @@ SCENARIOS = {"huge": huge, "throughput": throughput, "bytes": sizes, "scaling": 
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser = make_parser(__doc__, port=19200)
     parser.add_argument("--valkey", default="valkey-server")
     parser.add_argument("--benchmark", default="redis-benchmark", help="of Redis 7.2 or later, which has XADD")
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
     parser.add_argument("--elements", type=int, default=5_000_000, help="of each huge collection")
-    parser.add_argument("--port", type=int, default=19200)
-    given = parser.parse_args()
-    options = Options(os.path.abspath(given.kvorum), given.port, 0, "noeviction", 0, [])
-    sys.exit(0 if all([SCENARIOS[name](options, given) for name in given.only]) else 1)
+    options = parser.parse_args()
+    sys.exit(0 if all([SCENARIOS[name](options) for name in options.only]) else 1)
 
 
 if __name__ == "__main__":

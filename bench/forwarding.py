@@ -9,9 +9,7 @@ a GET. A kill's figure is the time until all four have had a reply to a request 
 With --baseline, a second cluster runs that binary, and its SETs take turns with the first cluster's instead.
 """
 
-import argparse
 import json
-import os
 import socket
 import statistics
 import subprocess
@@ -19,9 +17,13 @@ import sys
 import threading
 import time
 
-from bounded import Node, Options, ask, cluster, encode, exchange, wait_for
+from harness.client import cli, connect, encode, exchange
+from harness.nodes import Node, cluster, pause_rebalance, wait_for
+from harness.options import make_parser, program
+from harness.rounds import ratio, spread
 from systems import load_binary
 
+FLAGS = ["--cluster-enabled", "no"]
 CLIENTS = 50
 KEYS = 100_000
 CASES = [(command, pipeline) for pipeline in (1, 16) for command in ("GET", "SET")]
@@ -37,7 +39,7 @@ def roles(nodes: list[Node]) -> tuple[Node, list[Node]]:
     leaders: list[Node] = []
 
     def has_one_leader() -> bool:
-        leaders[:] = [node for node in nodes if "role=leader" in ask(node.port, "info")]
+        leaders[:] = [node for node in nodes if "role=leader" in cli(node.port, "info")]
         return len(leaders) == 1
 
     if not wait_for(has_one_leader, PATIENCE_SECONDS):
@@ -46,8 +48,8 @@ def roles(nodes: list[Node]) -> tuple[Node, list[Node]]:
 
 
 def rate(port: int, flags: list[str]) -> float:
-    program = [load_binary(), "--port", str(port), "--clients", str(CLIENTS)]  # type: ignore[no-untyped-call]
-    figures = json.loads(subprocess.check_output([*program, "--keys", str(KEYS), *flags]))
+    command = [load_binary(), "--port", str(port), "--clients", str(CLIENTS)]  # type: ignore[no-untyped-call]
+    figures = json.loads(subprocess.check_output([*command, "--keys", str(KEYS), *flags]))
     if figures["failed"] or figures["missing"] or figures["moved"]:
         sys.exit(f"forwarding: {flags} on port {port} met errors, missing keys or redirections: {figures}")
     return float(figures["rps"])
@@ -78,10 +80,9 @@ def compare_rates(nodes: list[Node], rounds: int, seconds: float) -> None:
         latest = ("{} P={} {:.0f}/s of {:.0f}/s".format(*case, *pairs[case][-1]) for case in CASES)
         print(", ".join(latest), flush=True)
     for (command, pipeline), rates in pairs.items():
-        ratios = [forwarded / direct for forwarded, direct in rates]
         forwarded, direct = (statistics.median(side) for side in zip(*rates, strict=True))
-        spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}), target {RATIO_TARGET}"
-        print(f"{command} P={pipeline:<2} {forwarded:8.0f}/s forwarded against {direct:8.0f}/s direct: {spread}")
+        verdict = f"{ratio(*zip(*rates, strict=True))}, target {RATIO_TARGET}"
+        print(f"{command} P={pipeline:<2} {forwarded:8.0f}/s forwarded against {direct:8.0f}/s direct: {verdict}")
 
 
 def compare_builds(nodes: list[Node], baseline: list[Node], rounds: int, seconds: float) -> None:
@@ -94,8 +95,7 @@ def compare_builds(nodes: list[Node], baseline: list[Node], rounds: int, seconds
             new, old = [measure_pair(each, case, seconds, turn) for each in [nodes, baseline][::step]][::step]
             ratios.append((new[0] / old[0], new[1] / old[1]))
         for name, side in zip(("forwarded", "direct"), zip(*ratios, strict=True), strict=True):
-            spread = f"{statistics.median(side):.2f} ({min(side):.2f} to {max(side):.2f})"
-            print(f"SET P={case[1]:<2} {name} against the baseline: {spread}", flush=True)
+            print(f"SET P={case[1]:<2} {name} against the baseline: {spread(side)}", flush=True)
 
 
 class Probe(threading.Thread):
@@ -112,7 +112,7 @@ class Probe(threading.Thread):
     def run(self) -> None:
         while self.served_at == float("inf"):
             try:
-                with socket.create_connection(("127.0.0.1", self.port), PATIENCE_SECONDS) as connection:
+                with connect(self.port) as connection:
                     self.repeat(connection)
             except OSError:
                 self.disconnections += 1
@@ -156,29 +156,24 @@ def measure_kill(nodes: list[Node]) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", required=True, help="the binary")
-    parser.add_argument("--baseline", help="another binary to compare with")
+    parser = make_parser(__doc__, port=19300)
+    parser.add_argument("--baseline", type=program, help="another binary to compare with")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3, help="of each case, direct and forwarded, in each round")
     parser.add_argument("--kills", type=int, default=10)
-    parser.add_argument("--port", type=int, default=19300)
     given = parser.parse_args()
     load_binary()  # type: ignore[no-untyped-call]  # Built first: a compiler beside the nodes causes elections.
-    options = Options(os.path.abspath(given.kvorum), given.port, 0, "noeviction", 0, [])
-    with cluster(options, 3, ["--cluster-enabled", "no"], has_slot_map=False) as nodes:
+    with cluster(given.kvorum, given.port, 3, FLAGS) as nodes:
         # The scheduler would hand the leadership back to a node that has returned.
-        pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
-        subprocess.run(pause, stdout=subprocess.DEVNULL, check=True)
+        pause_rebalance(given.kvorum, given.port)
         if given.baseline:
-            other = Options(os.path.abspath(given.baseline), given.port + 100, 0, "noeviction", 0, [])
-            with cluster(other, 3, ["--cluster-enabled", "no"], has_slot_map=False) as baseline:
+            with cluster(given.baseline, given.port + 100, 3, FLAGS) as baseline:
                 compare_builds(nodes, baseline, given.rounds, given.seconds)
         elif given.rounds:
             compare_rates(nodes, given.rounds, given.seconds)
         if outages := [measure_kill(nodes) for _ in range(given.kills)]:
-            spread = f"{statistics.median(outages):.0f} ms ({min(outages):.0f} to {max(outages):.0f})"
-            print(f"served again after kill -9 of the leader: {spread}, target {OUTAGE_MS_TARGET}")
+            outage = f"{statistics.median(outages):.0f} ms ({min(outages):.0f} to {max(outages):.0f})"
+            print(f"served again after kill -9 of the leader: {outage}, target {OUTAGE_MS_TARGET}")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 Prints the medians of interleaved rounds with 50 clients and pipelines of 16, and the bytes per document and filter.
 """
 
-import argparse
 import json
 import os
 import re
@@ -11,8 +10,9 @@ import statistics
 import subprocess
 import time
 
-from bounded import Options, ask, cluster, encode, send_all
-from data_types import valkey
+from harness.client import cli, encode, send_all
+from harness.nodes import launcher
+from harness.options import make_parser
 
 DOCUMENT_COUNT = 20_000
 ITEM_COUNT = 5_000_000
@@ -41,7 +41,7 @@ LOADS: dict[str, tuple[int, list[str]]] = {
 
 
 def figure(port: int, section: str, name: str) -> int:
-    return int(re.findall(rf"{name}:(\d+)", ask(port, "info", section))[0])
+    return int(re.findall(rf"{name}:(\d+)", cli(port, "info", section))[0])
 
 
 def fill(port: int) -> float:
@@ -75,25 +75,22 @@ def rate(benchmark: str, port: int, name: str) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser = make_parser(__doc__, port=19400)
     parser.add_argument("--json", nargs=2, required=True, metavar=("SERVER", "MODULE"), help="Valkey and valkey-json")
     parser.add_argument("--bloom", nargs=2, required=True, metavar=("SERVER", "MODULE"), help="Redis and RedisBloom")
     parser.add_argument("--benchmark", default="redis-benchmark")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--port", type=int, default=19400)
     given = parser.parse_args()
     port, json_port, bloom_port = given.port, given.port + 100, given.port + 101
-    with (
-        cluster(Options(os.path.abspath(given.kvorum), port, 0, "noeviction", 0, []), 1, ["--storage", "memory"]),
-        valkey(given.json[0], json_port, ["--loadmodule", os.path.abspath(given.json[1])]),
-        valkey(given.bloom[0], bloom_port, ["--loadmodule", os.path.abspath(given.bloom[1])]),
-    ):
+    with launcher() as launch:
+        launch.kvorum(given.kvorum, port, 1, ["--storage", "memory"])
+        for (binary, module), own in [(given.json, json_port), (given.bloom, bloom_port)]:
+            launch.valkey(binary, own, ["--loadmodule", os.path.abspath(module)])
         results = {f"Bytes per document of {len(order(10))}": [[fill(port), fill(json_port)]]}
         for name in list(LOADS) * given.rounds:
             ports = (port, json_port if name.startswith("JSON") else bloom_port)
             results.setdefault(name, []).append([rate(given.benchmark, each, name) for each in ports])
-        results["Bytes of the filter"] = [[int(ask(each, "memory", "usage", "filter")) for each in (port, bloom_port)]]
+        results["Bytes of the filter"] = [[int(cli(each, "memory", "usage", "filter")) for each in (port, bloom_port)]]
     medians = {name: [statistics.median(side) for side in zip(*rows, strict=True)] for name, rows in results.items()}
     print("| Requests per second, or bytes | Kvorum | Module | Ratio |\n|---|--:|--:|--:|")
     for name, (ours, theirs) in medians.items():

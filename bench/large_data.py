@@ -8,15 +8,17 @@ second each. Any further flags are passed to the node. It needs redis-cli.
 # mypy: allow-untyped-calls
 
 import argparse
-import os
 import socket
-import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from systems import System, cli, load_binary, run_load, start_kvorum, wait_for
+from harness.client import LOOPBACK, cli, encode
+from harness.nodes import Node, as_system, cluster, wait_on, wait_until_formed
+from harness.options import make_parser
+from systems import System, load_binary, run_load
 
+PROBES = [encode(b"SET", b"probe", b"1"), encode(b"GET", b"absent")]
 PROBE_PAUSE_SECONDS = 0.002
 RESTART_SECONDS_MAX = 600
 
@@ -24,7 +26,7 @@ RESTART_SECONDS_MAX = 600
 def slowest_reply_ms(port: int, request: bytes, stop: threading.Event) -> float:
     """Repeats a request whose reply is one line."""
     slowest = 0.0
-    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as replies:
+    with socket.create_connection((LOOPBACK, port)) as connection, connection.makefile("rb") as replies:
         while not stop.wait(PROBE_PAUSE_SECONDS):
             began = time.monotonic()
             connection.sendall(request)
@@ -38,7 +40,7 @@ def slowest_reply_ms(port: int, request: bytes, stop: threading.Event) -> float:
 def load_keys(system: System, key_count: int) -> None:
     stop = threading.Event()
     with ThreadPoolExecutor() as pool:
-        probes = [pool.submit(slowest_reply_ms, system.port, r, stop) for r in (b"SET probe 1\r\n", b"GET absent\r\n")]
+        probes = [pool.submit(slowest_reply_ms, system.port, request, stop) for request in PROBES]
         began = time.monotonic()
         try:
             run_load(system, {"fill": "yes", "keys": key_count, "clients": 12, "pipeline": 64}).check_returncode()
@@ -48,37 +50,28 @@ def load_keys(system: System, key_count: int) -> None:
     print(f"slowest reply: SET {probes[0].result():.0f} ms, GET {probes[1].result():.0f} ms")
 
 
-def measure(options: argparse.Namespace, flags: list[str], directory: str) -> None:
-    def start() -> System:
-        system: System = start_kvorum(options.kvorum, directory, options.port, flags, nodes=1)
-        return system
-
-    system = start()
-    load_keys(system, options.keys)
-    for cause in ("kill -9", "a stop"):
-        if cause == "kill -9":
-            system.processes[0].kill()
-        system.stop()
+def measure(options: argparse.Namespace, node: Node) -> None:
+    load_keys(as_system([node]), options.keys)
+    for cause, end in (("kill -9", node.kill), ("a stop", node.stop)):
+        end()
         began = time.monotonic()
-        system = start()
-        wait_for(lambda: cli(options.port, "get", "probe").strip() == "1", "the restart", RESTART_SECONDS_MAX)
+        node.start()
+        wait_until_formed([node])
+        wait_on([node], lambda: cli(node.port, "get", "probe").strip() == "1", "restart", RESTART_SECONDS_MAX)
         seconds = time.monotonic() - began
         key_count = int(cli(options.port, "dbsize")) - 1
         if key_count != options.keys:
             raise RuntimeError(f"{key_count} keys after the restart")
         print(f"from the start to the first GET, after {cause}: {seconds:.1f} s")
-    system.stop()
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY", type=os.path.abspath)
-    parser.add_argument("--port", type=int, default=7690)
+    parser = make_parser(__doc__, port=7690)
     parser.add_argument("--keys", type=int, default=20_000_000, help="of 16 bytes, with values of 64")
     options, flags = parser.parse_known_args()
     load_binary()
-    with tempfile.TemporaryDirectory() as directory:
-        measure(options, flags, directory)
+    with cluster(options.kvorum, options.port, 1, flags) as [node]:
+        measure(options, node)
 
 
 if __name__ == "__main__":

@@ -9,16 +9,17 @@ History   redis-benchmark's pipelined SETs on two clusters of three nodes, one w
 It needs redis-cli and redis-benchmark, and takes about three minutes.
 """
 
-# mypy: allow-untyped-calls
 
 import argparse
 import os
 import statistics
 import subprocess
-import tempfile
 import time
 
-from systems import System, cli, start_kvorum, wait_for
+from harness.client import cli
+from harness.nodes import Launcher, Node, launcher, wait_on, wait_until_formed
+from harness.options import make_parser
+from harness.rounds import spread
 
 
 def write(port: int, count: int, key_count: int, *flags: str) -> float:
@@ -35,60 +36,59 @@ def peak_megabytes(process: subprocess.Popen[bytes]) -> float:
     return usage.ru_maxrss / 1024
 
 
-def kill(node: System) -> float:
-    node.processes[0].kill()
-    return peak_megabytes(node.processes[0])
+def kill(node: Node) -> float:
+    node.process.kill()
+    return peak_megabytes(node.process)
 
 
-def measure_recovery(options: argparse.Namespace, directory: str) -> None:
+def measure_recovery(options: argparse.Namespace, launch: Launcher) -> None:
     port, recoveries, restarts = options.port, [], []
-    node = start_kvorum(options.kvorum, directory, port, [], 1)
+    [node] = launch.kvorum(options.kvorum, port, 1)
     cli(port, "set", "probe", "there")
     write(port, options.writes, 10 * options.writes)
     key_count = int(cli(port, "dbsize"))
     kill(node)
-    command = [options.kvorum, "backup", "saved.rdb", "--data-dir", f"kvorum-{port}"]
+    command = [options.kvorum, "backup", "saved.rdb", "--data-dir", str(node.place)]
     for _ in range(options.rounds):
-        began, process = time.monotonic(), subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE)
+        began, process = time.monotonic(), subprocess.Popen(command, cwd=launch.directory, stdout=subprocess.PIPE)
         peak = peak_megabytes(process)
         recoveries.append((time.monotonic() - began, peak))
         assert f"Saved {key_count:,} keys" in process.communicate()[0].decode()
-        os.remove(os.path.join(directory, "saved.rdb"))
+        os.remove(os.path.join(launch.directory, "saved.rdb"))
         os.sync()
-        began, node = time.monotonic(), start_kvorum(options.kvorum, directory, port, [], 1)
-        wait_for(lambda: "there" in cli(port, "get", "probe"), "a read")
+        began = time.monotonic()
+        node.start()
+        wait_until_formed([node])
+        wait_on([node], lambda: "there" in cli(port, "get", "probe"), "answer a read")
         restarts.append((time.monotonic() - began, kill(node)))
     for index, unit in enumerate(("s", "MB")):
         ours, base = (statistics.median(figures[index] for figures in runs) for runs in (recoveries, restarts))
         print(f"recovery of {key_count:,} keys: {ours:.1f} {unit}, {ours / base:.2f} times a restart's {base:.1f}")
 
 
-def measure_history(options: argparse.Namespace, directory: str) -> None:
+def measure_history(options: argparse.Namespace, launch: Launcher) -> None:
     flags = ["--log-bytes-max", "32mb", "--log-segment-bytes", "16mb", "--history"]
-    without = start_kvorum(options.kvorum, directory, options.port + 1, [*flags, "0"])
-    keeping = start_kvorum(options.kvorum, directory, options.port + 4, [*flags, "1h"])
+    without, keeping = options.port + 1, options.port + 4
+    launch.kvorum(options.kvorum, without, 3, [*flags, "0"])
+    launch.kvorum(options.kvorum, keeping, 3, [*flags, "1h"])
     ratios = []
     for number in range(2 * options.rounds + 1):
         order = (without, keeping) if number % 2 else (keeping, without)
-        rates = {system: write(system.port, options.writes // 3, 100, "--cluster") for system in order}
+        rates = {port: write(port, options.writes // 3, 100, "--cluster") for port in order}
         ratios.append(rates[keeping] / rates[without])
-    without.stop()
-    keeping.stop()
     # The first round fills the clusters.
-    low, middle, high = min(ratios[1:]), statistics.median(ratios[1:]), max(ratios[1:])
+    middle, low, high = spread(ratios[1:])
     print(f"SET with a history: {middle:.2f} of the rate without (rounds from {low:.2f} to {high:.2f})")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY", type=os.path.abspath)
-    parser.add_argument("--port", type=int, default=7660, help="the first of seven consecutive ports")
+    parser = make_parser(__doc__, port=7660)
     parser.add_argument("--writes", type=int, default=3_000_000, help="of 100 bytes, before the recovery")
     parser.add_argument("--rounds", type=int, default=5, help="of the recovery; the history gets twice as many")
     options = parser.parse_args()
     for measure in (measure_recovery, measure_history):
-        with tempfile.TemporaryDirectory() as directory:
-            measure(options, directory)
+        with launcher() as launch:
+            measure(options, launch)
 
 
 if __name__ == "__main__":

@@ -5,15 +5,15 @@ a MULTI block is sent in one write and counts as one request. The subscribers ar
 counts the messages that reach them. The cases take turns, and each ratio is the median of the rounds' ratios.
 """
 
-import argparse
 import json
-import os
 import statistics
 import subprocess
 import sys
 
-from bounded import Options, ask, cluster
-from data_types import leader_of, valkey_cluster
+from harness.client import cli
+from harness.nodes import launcher, leader_of, pause_rebalance, wait_until_spread
+from harness.options import make_parser
+from harness.rounds import spread
 from systems import load_binary
 
 CLIENTS = 50
@@ -36,9 +36,9 @@ def load(port: int, seconds: float, commands: list[str], subscribers: int = 0) -
 
 def request_rate(port: int, seconds: float, commands: list[str]) -> float:
     """Each request must add one to KEY."""
-    ask(port, "set", KEY, "0")
+    cli(port, "set", KEY, "0")
     figures = load(port, seconds, commands)
-    if (count := int(ask(port, "get", KEY))) < figures["requests"]:
+    if (count := int(cli(port, "get", KEY))) < figures["requests"]:
         sys.exit(f"scripts: {commands} were answered {figures['requests']} times, and the key holds {count}")
     return figures["rps"]
 
@@ -49,7 +49,7 @@ def message_rate(port: int, seconds: float) -> float:
 
 
 def measure_round(port: int, valkey_port: int, seconds: float) -> dict[str, float]:
-    sha = ask(port, "script", "load", SCRIPT).strip()
+    sha = cli(port, "script", "load", SCRIPT).strip()
     return {
         "script": request_rate(port, seconds, [f"EVALSHA {sha} 1 {KEY} 1000000000"]),
         "INCR": request_rate(port, seconds, [f"INCR {KEY}"]),
@@ -60,29 +60,25 @@ def measure_round(port: int, valkey_port: int, seconds: float) -> dict[str, floa
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser = make_parser(__doc__, port=19200)
     parser.add_argument("--valkey", default="valkey-server")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=5, help="of each case in each round")
-    parser.add_argument("--port", type=int, default=19200)
     given = parser.parse_args()
     load_binary()  # type: ignore[no-untyped-call]  # Built first: a compiler beside the nodes causes elections.
-    options = Options(os.path.abspath(given.kvorum), given.port, 0, "noeviction", 0, [])
-    valkey_ports = range(given.port + 30, given.port + 33)
     rounds = []
-    with cluster(options, 3, []) as nodes, valkey_cluster(given.valkey, valkey_ports, replicas=0):
-        # The scheduler would move leaders and slots to even out the load.
-        pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
-        subprocess.run(pause, stdout=subprocess.DEVNULL, check=True)
+    with launcher() as launch:
+        nodes = launch.kvorum(given.kvorum, given.port, 3)
+        wait_until_spread(nodes)
+        valkey = launch.valkey_cluster(given.valkey, given.port + 30, 3)[0]
+        pause_rebalance(given.kvorum, given.port)
         for _ in range(given.rounds):
-            rounds.append(measure_round(leader_of(nodes, KEY).port, valkey_ports[0], given.seconds))
+            rounds.append(measure_round(leader_of(nodes, KEY).port, valkey.port, given.seconds))
             print(", ".join(f"{case} {rate:.0f}/s" for case, rate in rounds[-1].items()), flush=True)
     for case, base, target in RATIOS:
         ratios = [rates[case] / rates[base] for rates in rounds]
         ours, theirs = (statistics.median(rates[name] for rates in rounds) for name in (case, base))
-        spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        print(f"{case:7} {ours:8.0f}/s against {theirs:8.0f}/s of {base}: {spread}, target {target}")
+        print(f"{case:7} {ours:8.0f}/s against {theirs:8.0f}/s of {base}: {spread(ratios)}, target {target}")
 
 
 if __name__ == "__main__":

@@ -6,13 +6,12 @@ Each row has a thread's share of the processor time of all three nodes. Any furt
 
 # mypy: allow-untyped-calls
 
-import argparse
-import os
-import tempfile
 from collections import Counter
 from pathlib import Path
 
-from systems import System, fill, load, start_kvorum
+from harness.nodes import as_system, cluster
+from harness.options import make_parser
+from systems import System, fill, load
 
 KEY_COUNT = 100_000
 
@@ -41,18 +40,12 @@ def measure(system: System, seconds: float) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY", type=os.path.abspath)
-    parser.add_argument("--port", type=int, default=7690, help="the first of three consecutive ports")
+    parser = make_parser(__doc__, port=7690)
     parser.add_argument("--threads", default="4", help="workers of each node")
     parser.add_argument("--seconds", type=float, default=5)
     options, flags = parser.parse_known_args()
-    with tempfile.TemporaryDirectory() as directory:
-        system = start_kvorum(options.kvorum, directory, options.port, ["--threads", options.threads, *flags])
-        try:
-            measure(system, options.seconds)
-        finally:
-            system.stop()
+    with cluster(options.kvorum, options.port, 3, ["--threads", options.threads, *flags]) as nodes:
+        measure(as_system(nodes), options.seconds)
 
 
 if __name__ == "__main__":

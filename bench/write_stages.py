@@ -8,11 +8,12 @@ table of stages from LATENCY DOCTOR. Any further flags are passed to the nodes. 
 # mypy: allow-untyped-calls
 
 import argparse
-import os
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-from systems import System, cli, fill, load, start_kvorum
+from harness.client import cli
+from harness.nodes import as_system, cluster
+from harness.options import make_parser
+from systems import System, fill, load
 
 KEY_COUNT = 100_000
 SIZES = {"key_bytes": 32, "value_bytes": 256}
@@ -39,19 +40,13 @@ def measure(options: argparse.Namespace, system: System) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY", type=os.path.abspath)
-    parser.add_argument("--port", type=int, default=7690, help="the first of three consecutive ports")
+    parser = make_parser(__doc__, port=7690)
     parser.add_argument("--writes", type=int, default=10_000, help="per second")
     parser.add_argument("--reads", type=int, default=5_000, help="per second")
     parser.add_argument("--seconds", type=float, default=60)
     options, flags = parser.parse_known_args()
-    with tempfile.TemporaryDirectory() as directory:
-        system = start_kvorum(options.kvorum, directory, options.port, flags)
-        try:
-            measure(options, system)
-        finally:
-            system.stop()
+    with cluster(options.kvorum, options.port, 3, flags) as nodes:
+        measure(options, as_system(nodes))
 
 
 if __name__ == "__main__":

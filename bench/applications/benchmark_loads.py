@@ -5,7 +5,7 @@ import math
 import subprocess
 from collections.abc import Sequence
 
-from compare_tools import SCRIPT, RunError
+from comparison.tools import SCRIPT, RunError
 
 from applications.measuring import PATIENCE_SECONDS, Address, Outcome, Run, expect
 

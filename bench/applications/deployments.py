@@ -1,23 +1,18 @@
 """Starts Valkey, or three Kvorum nodes and a proxy, and reads their counters. They serve all loads and rounds."""
 
-import os
-import socket
-import subprocess
-import sys
-import time
+import itertools
 from collections import Counter
-from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
 import redis
-from compare_tools import RunError
+from harness.nodes import PEER_PORT_OFFSET, Host, Launcher, Node, is_free, wait_on
 
 from applications.measuring import Address, wait_until
 
-LOOPBACK = "127.0.0.1"
-PEER_PORT_OFFSET = 10_000
-STOP_SECONDS_MAX = 20
+FIRST_PORT = 7600
+# The client ports of a deployment, and then their peer ports.
+PORT_COUNT = 2 * PEER_PORT_OFFSET
 
 
 @dataclass
@@ -26,7 +21,7 @@ class Deployment:
 
     nodes: list[Address]
     proxy: Address | None = None
-    processes: dict[Address, subprocess.Popen[bytes]] = field(default_factory=dict)
+    processes: dict[Address, Node] = field(default_factory=dict)
     clients: dict[Address, Any] = field(default_factory=dict)
 
     def client(self, address: Address) -> Any:
@@ -53,9 +48,8 @@ class Deployment:
     def counters(self) -> Counter[str]:
         """Has "entries" and "term" only for Kvorum's nodes, and "cpu_ns" only for servers that were started here."""
         counters: Counter[str] = Counter()
-        for process in self.processes.values():
-            # The id that clock_getcpuclockid(3) returns.
-            counters["cpu_ns"] += time.clock_gettime_ns(~process.pid << 3 | 2)
+        for node in self.processes.values():
+            counters["cpu_ns"] += round(node.cpu_seconds() * 1e9)
         for address in [*self.nodes, *filter(None, [self.proxy])]:
             fields = self.client(address).info("everything")
             counters["misses"] += fields.get("keyspace_misses", 0)
@@ -75,81 +69,41 @@ class Deployment:
         )
 
 
-def stop(process: subprocess.Popen[bytes]) -> None:
-    """Asks first, because an instrumented binary writes its profile only when it exits."""
-    process.terminate()
-    try:
-        process.wait(STOP_SECONDS_MAX)
-    except subprocess.TimeoutExpired:
-        process.kill()
+def free_ports() -> int:
+    """The first of PORT_COUNT free ports."""
+    firsts = itertools.count(FIRST_PORT, PORT_COUNT)
+    return next(first for first in firsts if all(map(is_free, range(first, first + PORT_COUNT))))
 
 
-@dataclass
-class Launcher:
-    """Hands out ports and directories. Closing `stack` stops the servers."""
+def deploy(launch: Launcher, nodes: list[Node], proxy: Node | None = None) -> Deployment:
+    """Returns when every server has served a write."""
+    servers = [*nodes, *filter(None, [proxy])]
+    addresses = [Address(server.host, server.port) for server in servers]
+    processes = dict(zip(addresses, servers, strict=True))
+    deployment = Deployment(addresses[: len(nodes)], addresses[-1] if proxy else None, processes)
+    for server in servers:
+        # An instrumented binary writes its profile only when it exits by itself.
+        launch.stack.callback(server.stop)
 
-    stack: ExitStack
-    directory: str
-    next_port: int = 7600
-
-    def free_port(self) -> int:
-        """A client port that is free, as is its peer port."""
-        while True:
-            self.next_port += 1
-            try:
-                for port in (self.next_port, self.next_port + PEER_PORT_OFFSET):
-                    socket.create_server((LOOPBACK, port)).close()
-                return self.next_port
-            except OSError:
-                continue
-
-    def place(self, address: Address) -> str:
-        return os.path.join(self.directory, str(address.port))
-
-    def spawn(self, deployment: Deployment, address: Address, command: list[str]) -> None:
-        with open(f"{self.place(address)}.log", "w") as log:
-            words = [*command, "--bind", address.host, "--port", str(address.port)]
-            process = self.stack.enter_context(subprocess.Popen(words, stdout=log, stderr=log))
-        self.stack.callback(stop, process)
-        deployment.processes[address] = process
-
-    def wait_ready(self, deployment: Deployment) -> None:
-        """Waits until every process has served a write."""
-
-        def is_ready() -> bool:
-            for address, process in deployment.processes.items():
-                if process.poll() is not None:
-                    with open(f"{self.place(address)}.log") as log:
-                        sys.exit(f"applications: the server at {address} exited:\n{log.read()[-1500:]}")
-            try:
-                return all(deployment.client(address).set("ready", 1) for address in deployment.processes)
-            except redis.RedisError:
-                return False
-
+    def is_ready() -> bool:
         try:
-            wait_until(is_ready, f"the servers at {deployment.nodes[0]} take writes")
-        except RunError as error:
-            sys.exit(f"applications: {error}")
+            return all(deployment.client(address).set("ready", 1) for address in addresses)
+        except redis.RedisError:
+            return False
 
-    def valkey(self, binary: str, flags: list[str]) -> Deployment:
-        address = Address(LOOPBACK, self.free_port())
-        deployment = Deployment([address])
-        os.mkdir(self.place(address))
-        self.spawn(deployment, address, [binary, "--dir", self.place(address), "--save", "", *flags])
-        self.wait_ready(deployment)
-        return deployment
+    wait_on(servers, is_ready, "take writes")
+    return deployment
 
-    def kvorum(self, command: list[str], hosts: list[tuple[str, list[str]]]) -> Deployment:
-        """`command` is a binary and flags for its nodes. Each host comes with the words that run a program there."""
-        binary, *flags = command
-        deployment = Deployment([Address(host, self.free_port()) for host, _ in hosts])
-        members = ",".join(map(str, deployment.nodes))
-        flags += ["--initial-cluster", members, "--cluster-enabled", "no", "--http-port", "0"]
-        for node, (host, enter) in zip(deployment.nodes, hosts, strict=True):
-            own = ["--data-dir", self.place(node), *([] if host == LOOPBACK else ["--protected-mode", "no"])]
-            self.spawn(deployment, node, [*enter, binary, "server", *flags, *own])
-        self.wait_ready(deployment)
-        deployment.proxy = Address(LOOPBACK, self.free_port())
-        self.spawn(deployment, deployment.proxy, [binary, "proxy", "--join", members, "--http-port", "0"])
-        self.wait_ready(deployment)
-        return deployment
+
+def deploy_valkey(launch: Launcher, binary: str, flags: list[str]) -> Deployment:
+    return deploy(launch, [launch.valkey(binary, free_ports(), flags)])
+
+
+def deploy_kvorum(launch: Launcher, command: list[str], hosts: list[Host]) -> Deployment:
+    """`command` is a binary and flags for its nodes."""
+    binary, *flags = command
+    port = free_ports()
+    nodes = launch.kvorum(binary, port, len(hosts), [*flags, "--cluster-enabled", "no", "--http-port", "0"], hosts)
+    members = ",".join(f"{node.host}:{node.port}" for node in nodes)
+    proxy = launch.spawn([binary, "proxy", "--join", members, "--http-port", "0"], port + len(nodes))
+    return deploy(launch, nodes, proxy)

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from multiprocessing.connection import Connection
 from typing import Any
 
-from compare_tools import RunError
+from comparison.tools import RunError
 
 from applications.measuring import PATIENCE_SECONDS, Outcome, Run, p99
 

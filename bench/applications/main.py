@@ -16,11 +16,12 @@ from contextlib import ExitStack
 from dataclasses import asdict
 
 import redis
-from compare_results import Results
-from compare_tools import Figures, RunError
+from comparison.results import Results
+from comparison.tools import Figures, RunError
+from harness.nodes import Launcher
 
 from applications import delayed_network, report
-from applications.deployments import Deployment, Launcher
+from applications.deployments import Deployment
 from applications.loads import LOADS, Entry
 from applications.measuring import Address, Run
 from applications.node_loads import NodeLoad
@@ -89,7 +90,7 @@ def start(options: argparse.Namespace, stack: ExitStack, setup: list[str]) -> li
     targets = start_valkeys(options, launcher, setup) + start_kvorums(options, launcher, setup)
     for target in targets:
         address = target.address()
-        note(f"{target.title}: {address}, process {target.deployment.processes[address].pid}")
+        note(f"{target.title}: {address}, process {target.deployment.processes[address].process.pid}")
     return targets
 
 

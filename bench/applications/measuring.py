@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import redis
-from compare_tools import RunError
+from comparison.tools import RunError
 
 # Only ends a run that would otherwise hang.
 PATIENCE_SECONDS = 60

@@ -6,7 +6,7 @@ import select
 import subprocess
 from typing import Any
 
-from compare_tools import RunError
+from comparison.tools import RunError
 
 from applications.measuring import PATIENCE_SECONDS, Outcome, Run
 

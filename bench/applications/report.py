@@ -1,6 +1,7 @@
 """The Markdown table of results."""
 
-from compare_results import Results, markdown
+from comparison.results import Results
+from harness.rounds import markdown
 
 COLUMNS = ["Requests/s", "Ratio (lowest to highest)", "p99 ms", "Entries per request", "CPU µs per request"]
 

@@ -5,11 +5,13 @@ import sys
 from dataclasses import dataclass
 from typing import Literal
 
-from compare_programs import build_kvorum, find, identify
+from harness.client import LOOPBACK
+from harness.nodes import Host, Launcher
+from harness.programs import build_kvorum, find, identify
 
 from applications import delayed_network
 from applications.benchmark_loads import benchmark
-from applications.deployments import LOOPBACK, Deployment, Launcher
+from applications.deployments import Deployment, deploy_kvorum, deploy_valkey
 from applications.measuring import Address
 
 VALKEYS = {
@@ -38,7 +40,7 @@ def start_valkeys(options: argparse.Namespace, launcher: Launcher, setup: list[s
     for title, flags in (VALKEYS[name] for name in options.systems if name in VALKEYS):
         program = find("valkey-server", options.valkey_server)
         setup.append(f"{title}: {program.version} {' '.join(flags)}")
-        targets.append(Target(title, launcher.valkey(program.path, flags)))
+        targets.append(Target(title, deploy_valkey(launcher, program.path, flags)))
     return targets
 
 
@@ -50,12 +52,12 @@ def start_kvorums(options: argparse.Namespace, launcher: Launcher, setup: list[s
         setup.append(" ".join([f"{name}: 3 x {identify(binary).version} --cluster-enabled no", *flags]))
     targets = []
     for network in options.networks:
-        hosts: list[tuple[str, list[str]]] = [(LOOPBACK, [])] * 3
+        hosts: list[Host] = [(LOOPBACK, [])] * 3
         suffix = ""
         if network == "delayed":
             hosts = list(delayed_network.build(launcher.stack, options.delay_ms).items())
             suffix = f", {options.delay_ms:g} ms"
-        deployments = {name: launcher.kvorum(command, hosts) for name, command in builds.items()}
+        deployments = {name: deploy_kvorum(launcher, command, hosts) for name, command in builds.items()}
         if network == "delayed":
             pings = ["-c", "1", "-n", "100", "PING"]
             found_ms = float(benchmark(deployments["Kvorum"].nodes[1], pings, 0, hosts[0][1])["p50_latency_ms"])

@@ -1,17 +1,16 @@
-"""The servers of bench/hit_ratio, and the cache-aside client that replays a trace against them."""
-# mypy: allow-untyped-calls
+"""The servers of bench/hit_ratio/run, and the cache-aside client that replays a trace against them."""
 
 import contextlib
 import random
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 
-import systems
-from hit_ratio_traces import KEY_BYTES, Trace, key_name
+from harness.client import encode
+from harness.nodes import Node, launcher
+
+from hit_ratio.traces import KEY_BYTES, Trace, key_name
 
 # How long a request may go unanswered, through a failover for example.
 OUTAGE_SECONDS_MAX = 60
@@ -19,20 +18,16 @@ RETRIED_ERRORS = (b"-MOVED", b"-CLUSTERDOWN", b"-TRYAGAIN", b"-LOADING")
 # One group, so that a single connection serves all keys and a failover affects all of them.
 KVORUM_FLAGS = ["--appendfsync", "no", "--groups", "1", "--http-port", "0"]
 # Latency histograms are allocated on a command's first use, and would come out of the data's budget.
-PEER_FLAGS = ["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--latency-tracking", "no"]
-
-
-def encode(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+PEER_FLAGS = ["--latency-tracking", "no"]
 
 
 class Cache:
     """A server, or the nodes of a cluster with one group, and a client that follows its leader."""
 
-    def __init__(self, nodes: dict[int, subprocess.Popen[bytes]], batch: int) -> None:
-        self.nodes = nodes
+    def __init__(self, nodes: list[Node], batch: int) -> None:
+        self.nodes = {node.port: node for node in nodes}
         self.batch = batch
-        self.port = next(iter(nodes))
+        self.port = nodes[0].port
         self.connect()
 
     def connect(self) -> None:
@@ -147,32 +142,14 @@ class Cache:
         self.move_to(next(iter(self.nodes)))
 
 
-def accepts(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @contextlib.contextmanager
 def running(program: str, policy: str, port: int, batch: int, kvorum_nodes: int = 0) -> Iterator[Cache]:
     """A new and empty Valkey or Redis, or that many Kvorum nodes."""
-    ports = range(port, port + max(1, kvorum_nodes))
-    # The benchmark would reconfigure and fill a server that it found there.
-    if any(map(accepts, ports)):
-        sys.exit(f"bench: a server already listens on one of the ports {list(ports)}; choose another --port")
-    policy_flags = ["--maxmemory-policy", policy]
-    with tempfile.TemporaryDirectory() as directory:
+    flags = [*(KVORUM_FLAGS if kvorum_nodes else PEER_FLAGS), "--maxmemory-policy", policy]
+    with launcher() as launch:
         if kvorum_nodes:
-            processes = systems.start_kvorum(
-                program, directory, port, [*KVORUM_FLAGS, *policy_flags], kvorum_nodes
-            ).processes
+            nodes = launch.kvorum(program, port, kvorum_nodes, flags)
         else:
-            command = [program, "--port", str(port), "--dir", directory, *PEER_FLAGS, *policy_flags]
-            processes = [systems.start_process(command, subprocess.DEVNULL)]
-            systems.wait_for(lambda: accepts(port), f"{program} answering")
-        try:
-            with contextlib.closing(Cache(dict(zip(ports, processes, strict=True)), batch)) as cache:
-                yield cache
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
+            nodes = [launch.valkey(program, port, flags)]
+        with contextlib.closing(Cache(nodes, batch)) as cache:
+            yield cache

@@ -14,9 +14,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
-from compare_programs import ROOT
-from compare_servers import KEY_SLOTS, Servers, ask, connect, encode
-from compare_suites import Load
+from harness.client import KEY_SLOTS, ask, connect, encode, key_slots
+from harness.programs import ROOT
+
+from comparison.servers import Servers
+from comparison.suites import Load
 
 # A run's figures by name: "rps", and latencies in milliseconds like "set_p99".
 Figures = dict[str, float]
@@ -65,8 +67,8 @@ class RedisBenchmark:
     def fill(self, servers: Servers, load: Load) -> None:
         prefixes = {servers.ports[0]: [b"key:"]}
         if servers.system.nodes > 1:
-            tags = hash_tags()
-            prefixes = {port: [b"key:%s:" % tags[s] for s in slots] for port, slots in servers.key_slots().items()}
+            tags, served = hash_tags(), key_slots(servers.ports[0])
+            prefixes = {port: [b"key:%s:" % tags[s] for s in slots] for port, slots in served.items()}
         value = random.randbytes(load.value_bytes)
         numbers = range(self.key_numbers(servers, load))
         for port, own in prefixes.items():

@@ -1,4 +1,4 @@
-"""Finds or builds the programs that compare.py runs, and checks their versions."""
+"""Finds or builds the programs that the benchmarks run, and checks their versions."""
 
 import os
 import re
@@ -7,7 +7,7 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 # For each program: how its --version begins, and the oldest major version accepted. The name on disk proves nothing,
 # since Valkey installs its programs under Redis's names too.
 WANTED = {
@@ -27,7 +27,7 @@ def identify(path: str) -> Program:
     try:
         output = subprocess.run([path, "--version"], capture_output=True, text=True, timeout=30).stdout
     except OSError as error:
-        sys.exit(f"compare: cannot run {path}: {error.strerror}")
+        sys.exit(f"bench: cannot run {path}: {error.strerror}")
     version = re.match(r".*?\d+\.\d+\.\d+", output)
     return Program(path, version[0] if version else "an unknown version")
 
@@ -43,7 +43,7 @@ def find(name: str, given: str | None) -> Program:
             return program
         refused += f"\n  {program.path} is {program.version}"
     product = name.split("-")[0].capitalize()
-    sys.exit(f"compare: needs the {name} of {product} {major_min} or later, on PATH or as --{name} BINARY{refused}")
+    sys.exit(f"bench: needs the {name} of {product} {major_min} or later, on PATH or as --{name} BINARY{refused}")
 
 
 def build_kvorum() -> str:

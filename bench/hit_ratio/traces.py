@@ -1,4 +1,4 @@
-"""The traces that bench/hit_ratio replays, and the exact LRU cache that the servers are compared with."""
+"""The traces that bench/hit_ratio/run replays, and the exact LRU cache that the servers are compared with."""
 
 import itertools
 import lzma

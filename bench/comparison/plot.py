@@ -1,4 +1,4 @@
-"""Draws the throughput ratios of compare.py as SVG. `compare_plot.py IN.json OUT.svg` draws a saved run."""
+"""Draws the throughput ratios of compare.py as SVG. As a program, it draws a saved run."""
 
 # mypy: allow-untyped-calls
 
@@ -6,8 +6,9 @@ import json
 import math
 import sys
 
-from compare_results import Results
 from plot import line, text, write
+
+from comparison.results import Results
 
 # Kvorum's systems get the first set of colours and the others the second.
 KVORUM_COLOURS = ["#c2410c", "#f59e0b", "#9f1239", "#fb7185"]
@@ -63,6 +64,6 @@ def colours(systems: list[str]) -> dict[str, str]:
 
 if __name__ == "__main__":
     if len(sys.argv) != 3:
-        sys.exit("usage: compare_plot.py IN.json OUT.svg")
+        sys.exit("usage: PYTHONPATH=bench python3 -m comparison.plot IN.json OUT.svg")
     with open(sys.argv[1]) as saved:
         draw(Results(**json.load(saved)), sys.argv[2])

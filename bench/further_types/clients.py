@@ -1,4 +1,4 @@
-"""The load generator of further_types.py.
+"""The load generator of bench/further_types/run.
 
 It sends prepared requests, since redis-benchmark can neither order the times of a series nor skew its items.
 """
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
-from search_node import SILENT_SECONDS_MAX, Server
+from search.node import SILENT_SECONDS_MAX, Server
 
 CLIENTS = 50
 DEPTH = 16

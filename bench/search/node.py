@@ -1,17 +1,17 @@
-"""The node that search.py measures, a client that does not limit its rate, and the interleaving of timed slices."""
+"""The node that is measured, a client that does not limit its rate, and timed slices."""
 
 import os
 import re
 import select
 import socket
-import statistics
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from bounded import Options, cluster, encode, wait_for
+from harness.client import encode
+from harness.nodes import Node, cluster, wait_for
 
 # Ends every pipeline, so that the client need not parse replies while the clock runs.
 PING, PONG = encode(b"PING"), b"+PONG\r\n"
@@ -25,8 +25,8 @@ def command(text: str) -> bytes:
 
 
 class Server:
-    def __init__(self, pid: int, connection: socket.socket) -> None:
-        self.pid, self.connection = pid, connection
+    def __init__(self, node: Node, connection: socket.socket) -> None:
+        self.node, self.connection = node, connection
 
     def stream(self, requests: bytes) -> bytes:
         """Sends a pipeline of any length as fast as the node takes it, and returns the replies unparsed."""
@@ -56,9 +56,7 @@ class Server:
         return self.figures("search_used_memory_indexes")[0]
 
     def cpu_seconds(self) -> float:
-        with open(f"/proc/{self.pid}/stat") as stat:
-            fields = stat.read().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return self.node.cpu_seconds()
 
     def expect_documents(self, count: int) -> None:
         """A search waits until the index has every acknowledged write."""
@@ -98,12 +96,12 @@ def server(binary: str, port: int, storage: str) -> Iterator[Server]:
     os.sched_setaffinity(0, {max(cores)})
     try:
         with (
-            cluster(Options(binary, port, 0, "noeviction", 0, []), 1, flags, has_slot_map=False) as [node],
+            cluster(binary, port, 1, flags) as [node],
             socket.create_connection(("127.0.0.1", port), timeout=SILENT_SECONDS_MAX) as connection,
         ):
             os.sched_setaffinity(0, cores - {max(cores)})
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            yield Server(node.process.pid, connection)
+            yield Server(node, connection)
     finally:
         os.sched_setaffinity(0, cores)
 
@@ -120,24 +118,3 @@ class Timing:
             work()
             total += count
         return total / (clock() - start)
-
-    def interleave(self, slices: dict[str, Callable[[], float]]) -> dict[str, list[float]]:
-        """Each round runs every slice once, and starts with the next one."""
-        names = list(slices)
-        results: dict[str, list[float]] = {name: [] for name in names}
-        for number in range(self.rounds):
-            first = number % len(names)
-            for name in names[first:] + names[:first]:
-                results[name].append(slices[name]())
-        return results
-
-
-def ratio(numerators: list[float], denominators: list[float]) -> str:
-    """The median of the rounds' ratios, with the lowest and the highest."""
-    ratios = [above / below for above, below in zip(numerators, denominators, strict=True)]
-    return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-
-
-def print_table(heads: list[str], rows: list[list[str]]) -> None:
-    lines = ["| " + " | ".join(row) + " |" for row in [heads, *rows]]
-    print(lines[0], "|---|" + "--:|" * (len(heads) - 1), *lines[1:], "", sep="\n", flush=True)

@@ -4,9 +4,10 @@ import argparse
 import shlex
 from dataclasses import asdict, replace
 
-from compare_programs import WANTED
-from compare_servers import KEY_SLOTS
-from compare_suites import COMMANDS, SUITES, SYSTEMS, System, parse_load
+from harness.client import KEY_SLOTS
+from harness.programs import WANTED
+
+from comparison.suites import COMMANDS, SUITES, SYSTEMS, System, parse_load
 
 
 def positive(text: str) -> int:

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replays traces cache-aside against Kvorum, Valkey and Redis with equal memory for data, beside an exact LRU.
 
 Each request is a GET, and a miss is followed by a SET. docs/reference/performance.md describes the method.
@@ -14,8 +13,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import plot
-from hit_ratio_servers import running
-from hit_ratio_traces import Trace, exact_lru, read_trace, zipf_trace
+from harness.options import make_parser
+
+from hit_ratio.servers import running
+from hit_ratio.traces import Trace, exact_lru, read_trace, zipf_trace
 
 EXACT_LRU = "exact LRU"
 PEER_POLICIES = ("allkeys-lru", "allkeys-lfu")
@@ -179,10 +180,9 @@ def parse_sizes(text: str) -> list[float]:
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = make_parser(__doc__, port=18700)
     add = parser.add_argument
     add("traces", nargs="*", type=Path, metavar="TRACE", help="lines of `KEY VALUE-BYTES`, plain or .xz; default: Zipf")
-    add("--kvorum", default="target/release/kvorum", metavar="BINARY", help="default: %(default)s")
     add("--valkey", metavar="BINARY", help="default: valkey-server, if it is installed; '' leaves it out")
     add("--redis", metavar="BINARY", help="default: redis-server, if it is installed; '' leaves it out")
     add("--sizes", type=parse_sizes, default="2,5,10,20,40", help="in %% of the footprint; default: %(default)s")
@@ -190,7 +190,6 @@ def parse_options() -> argparse.Namespace:
     add("--failover", action="store_true", help="compare three nodes with and without a kill of the leader halfway")
     add("--batch", type=int, default=32, help="requests per pipeline; default: %(default)s")
     add("--seed", type=int, default=1, help="of the Zipf trace; default: %(default)s")
-    add("--port", type=int, default=18700, help="the servers' first port; default: %(default)s")
     add("--plot", type=Path, metavar="FILE.svg", help="draw miss ratio over cache size")
     add("--json", type=Path, metavar="FILE", help="save the results")
     options = parser.parse_args()
@@ -206,7 +205,7 @@ def parse_options() -> argparse.Namespace:
             print(f"bench: leaving out {name}, since {name}-server is not installed (see --{name})", file=sys.stderr)
         if program:
             options.peers[name] = program
-    for program in (options.kvorum, "redis-cli", *options.peers.values()):
+    for program in options.peers.values():
         if not shutil.which(program):
             parser.error(f"{program} is not a program")
     for path in filter(None, (options.plot, options.json)):

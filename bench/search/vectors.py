@@ -1,4 +1,4 @@
-"""The vector parts of search.py: exact search beside faiss, and HNSW beside faiss and usearch.
+"""The vector parts of bench/search/run: exact search beside faiss, and HNSW beside faiss and usearch.
 
 All vectors are FLOAT32 and have unit length, and all indexes use the inner product.
 """
@@ -18,9 +18,12 @@ from typing import TypeAlias
 import faiss
 import numpy as np
 import usearch.index
-from bounded import MB, encode
+from harness.client import encode
+from harness.nodes import MB
+from harness.rounds import interleave, print_table, ratio
 from numpy.typing import NDArray
-from search_node import Server, Timing, print_table, ratio
+
+from search.node import Server, Timing
 
 K = 10
 RECALL = 0.95
@@ -145,7 +148,7 @@ def compare(server: Server, timing: Timing, sides: dict[str, Searches], count: i
         return rate
 
     slices: dict[str, Callable[[], float]] = {name: partial(timing.rate, sides[name].run, count) for name in sides}
-    rates = timing.interleave(slices | {"Kvorum": kvorum_rate})
+    rates = interleave(slices | {"Kvorum": kvorum_rate}, timing.rounds)
     # Much less than all of the time means that the client or another process has limited the rate.
     print(f"In its slices, the node was busy for {statistics.median(busy):.0%} of the time.\n")
     return rates
@@ -168,7 +171,7 @@ def measure_exact(server: Server, timing: Timing, vectors: Vectors) -> None:
     rates = compare(server, timing, sides, len(queries))
     rows = [
         [name, f"{seconds:.1f}", f"{size / MB:.0f}", f"{vectors.recall(sides[name].found()):.3f}"]
-        + [f"{statistics.median(rates[name]):,.1f}", ratio(rates[name], rates["faiss"])]
+        + [f"{statistics.median(rates[name]):,.1f}", str(ratio(rates[name], rates["faiss"]))]
         for name, (seconds, size) in sizes.items()
     ]
     print_table(["Exact", "Build, CPU s", "MiB", f"Recall@{K}", "Queries/s", "Ratio to faiss"], rows)
@@ -227,7 +230,7 @@ def compare_graphs(server: Server, timing: Timing, vectors: Vectors, systems: di
     rows = [
         [name, f"{system.build_seconds:.1f}", f"{system.bytes / MB:.0f}", str(system.ef)]
         + [f"{vectors.recall(sides[name].found()):.3f}", f"{statistics.median(rates[name]):,.0f}"]
-        + [ratio(rates[name], rates[faster])]
+        + [str(ratio(rates[name], rates[faster]))]
         for name, system in systems.items()
     ]
     print_table([title, "Build, CPU s", "MiB", "ef", f"Recall@{K}", "Queries/s", f"Ratio to {faster}"], rows)

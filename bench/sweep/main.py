@@ -1,6 +1,6 @@
-"""Drives every write command, and looks for memory beyond the bound and for work that grows faster than its job.
+"""Drives every write command, and looks for memory beyond the limit and for work that grows faster than its job.
 
-Each family of sweep_cases.py runs at one and at ten times a size, pipelined and not, on Valkey and on a cluster whose
+Each family of cases.py runs at one and at ten times a size, pipelined and not, on Valkey and on a cluster whose
 third node is down. Then the leader is killed and restarted, and the third node catches up. Pipelined runs keep their
 whole log, so all of it is replayed; the others take snapshots often. The exit status is 1 if anything is found.
 """
@@ -11,19 +11,20 @@ import re
 import resource
 import socket
 import sys
-import tempfile
 import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 
-from bounded import MB, Node, Options, ask, cluster, encode, wait_for
-from compare_programs import find
-from sweep_cases import FAMILIES, NOT_SWEPT, Family, Kind
+from harness.client import cli, connect, encode
+from harness.nodes import MB, Node, cluster, launcher, wait_for
+from harness.options import make_parser
+from harness.programs import find
 
+from sweep.cases import FAMILIES, NOT_SWEPT, Family, Kind
+
+MEMORY_LIMIT = 215 * MB
+# Valkey has no other limit, so both servers get this one for their data.
 MAXMEMORY = 100 * MB
-MAXMEMORY_CLIENTS = 256 * MB
+# Protects the machine from a node that ignores its limit.
 MEMORY_CAP = 3 << 30
 BULK = 1000
 # Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
@@ -42,20 +43,9 @@ class Cost:
     seconds: float
     met_limit: bool = False
     error: str = ""
-    # The replies of the longest pipeline.
-    reply_bytes: int = 0
 
     def cells(self) -> str:
         return f"{self.peak_bytes // MB}{' (OOM)' * self.met_limit} | {self.seconds * 1000:.0f}"
-
-
-def bound_bytes(value_bytes: int, reply_bytes: int = 0) -> int:
-    """The documented bound. The replies to a pipeline of writes stay unread until all its writes are applied."""
-    return int(1.15 * MAXMEMORY) + 100 * MB + 4 * value_bytes + min(reply_bytes, MAXMEMORY_CLIENTS)
-
-
-def value_bytes(node: Node) -> int:
-    return int(ask(node.port, "memory", "usage", "k").strip() or 0)
 
 
 def repetitions(kind: Kind, size: int) -> int:
@@ -78,10 +68,9 @@ def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> l
     return [b"".join(request(line, number) for line in template.split(";")) for number in numbers]
 
 
-def send(port: int, pipelines: list[bytes]) -> tuple[list[str], int]:
-    """Sends each pipeline when the one before is answered. Returns the error replies, and the longest answer's size."""
+def send(port: int, pipelines: list[bytes]) -> list[str]:
+    """Sends each pipeline when the one before is answered. Returns the error replies."""
     errors: list[str] = []
-    longest = 0
     with socket.create_connection(("127.0.0.1", port), timeout=600) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for pipeline in pipelines:
@@ -90,24 +79,18 @@ def send(port: int, pipelines: list[bytes]) -> tuple[list[str], int]:
             replies = bytearray(b"\n")
             while not replies.endswith(PONG):
                 if not (more := connection.recv(MB)):
-                    return [*errors, "the connection was closed"], longest
+                    return [*errors, "the connection was closed"]
                 replies += more
             sender.join()
             errors += (error.decode() for error in re.findall(rb"\n-([A-Z]{3,} [ -~]*)\r", replies))
-            longest = max(longest, len(replies))
-    return errors, longest
+    return errors
 
 
 def fetch(port: int, *words: bytes) -> bytes:
     """A bulk reply; empty for a null."""
-    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection, connection.makefile("rb") as replies:
+    with connect(port) as connection, connection.makefile("rb") as replies:
         connection.sendall(encode(*words))
         return replies.read(max(0, int(replies.readline()[1:])))
-
-
-def processor_seconds(node: Node) -> float:
-    # The id of a process's clock, as clock_getcpuclockid(3) computes it on Linux.
-    return time.clock_gettime(~node.process.pid << 3 | 2)
 
 
 def cap(node: Node) -> None:
@@ -119,15 +102,14 @@ def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cos
     for node in nodes:
         with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
             peak.write("5")
-    before = processor_seconds(nodes[0])
-    errors, reply_bytes = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
+    before = nodes[0].cpu_seconds()
+    errors = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
     refused = [error for error in errors if error.startswith(("OOM", "EXECABORT"))]
     return Cost(
         peak_bytes=max(node.status("VmHWM:") for node in nodes),
-        seconds=processor_seconds(nodes[0]) - before,
+        seconds=nodes[0].cpu_seconds() - before,
         met_limit=bool(refused),
         error=next((error for error in errors if error not in refused), ""),
-        reply_bytes=reply_bytes if is_pipelined else 0,
     )
 
 
@@ -139,26 +121,14 @@ def recover(node: Node, other: Node) -> Cost:
     wait_for(lambda: node.process.poll() is not None or node.groups("applied") >= applied, 600)
     if node.process.poll() is not None:
         return Cost(0, 0, error="the node has ended")
-    peak_bytes, seconds = node.status("VmHWM:"), processor_seconds(node)
-    is_equal = wait_for(lambda: ask(node.port, "debug", "digest") == ask(other.port, "debug", "digest"), 30)
+    peak_bytes, seconds = node.status("VmHWM:"), node.cpu_seconds()
+    is_equal = wait_for(lambda: cli(node.port, "debug", "digest") == cli(other.port, "debug", "digest"), 30)
     return Cost(peak_bytes, seconds, error="" if is_equal else "the replicas differ")
 
 
-@contextmanager
-def valkey(binary: str, port: int) -> Iterator[Node]:
-    with tempfile.TemporaryDirectory(prefix="kvorum-sweep-") as directory:
-        flags = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--maxmemory", str(MAXMEMORY)]
-        node = Node([binary, *flags, "--dir", directory], port, f"{directory}/log")
-        try:
-            wait_for(lambda: "PONG" in ask(port, "ping"), 30)
-            yield node
-        finally:
-            node.kill()
-
-
 class Sweep:
-    def __init__(self, options: Options, valkey_server: str, pattern: str) -> None:
-        self.options, self.valkey_server, self.pattern = options, valkey_server, pattern
+    def __init__(self, options: argparse.Namespace, valkey_server: str) -> None:
+        self.options, self.valkey_server, self.pattern = options, valkey_server, options.only
         self.at_first_size: dict[str, Cost] = {}
         self.findings: list[str] = []
 
@@ -168,9 +138,12 @@ class Sweep:
             return
         flags = ["--cluster-enabled", "no", "--maxmemory", str(MAXMEMORY), "--appendfsync", "everysec"]
         flags += ["--threads", "2", "--log-bytes-max", "64gb" if is_pipelined else "32mb"]
+        flags += ["--memory-limit", str(MEMORY_LIMIT)]
         label = f"{name} | {'yes' if is_pipelined else 'no'}"
-        with cluster(self.options, 3, flags, False) as nodes, valkey(self.valkey_server, nodes[2].port + 1) as peer:
-            leader, follower, absent = sorted(nodes, key=lambda node: "role=leader" not in ask(node.port, "info"))
+        with launcher() as launch:
+            nodes = launch.kvorum(self.options.kvorum, self.options.port, 3, flags)
+            peer = launch.valkey(self.valkey_server, self.options.port + 3, ["--maxmemory", str(MAXMEMORY)])
+            leader, follower, absent = sorted(nodes, key=lambda node: "role=leader" not in cli(node.port, "info"))
             absent.kill()
             cap(leader)
             cap(follower)
@@ -181,27 +154,23 @@ class Sweep:
             # Valkey has no JSON documents or Bloom filters to dump.
             payload = fetch(peer.port, b"DUMP", b"k") or fetch(leader.port, b"DUMP", b"k")
             blobs |= {b"PAYLOAD": payload, b"LIBRARIES": fetch(peer.port, b"FUNCTION", b"DUMP")}
-            first_bytes = largest_bytes = value_bytes(leader)
             for kind, template in loads:
                 requests, term = expand(template, kind, size, blobs), leader.groups("term")
                 for node in (leader, peer):
-                    errors, _ = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
+                    errors = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
                     if errors and (node is leader or not errors[0].startswith(UNKNOWN)):
                         sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
                 own, peers = (measure(group, requests, is_pipelined) for group in ([leader, follower], [peer]))
                 own.error = own.error or ("" if leader.groups("term") == term else "an election")
-                grown_bytes = max(first_bytes, value_bytes(leader))
-                self.report(f"{label} | `{template}`", size, bound_bytes(grown_bytes, own.reply_bytes), own, peers)
-                largest_bytes = max(largest_bytes, grown_bytes)
-            bound = bound_bytes(largest_bytes)
+                self.report(f"{label} | `{template}`", size, own, peers)
             leader.kill()
-            self.report(f"{label} | restart", size, bound, recover(leader, follower), None)
-            self.report(f"{label} | catching up", size, bound, recover(absent, follower), None)
+            self.report(f"{label} | restart", size, recover(leader, follower), None)
+            self.report(f"{label} | catching up", size, recover(absent, follower), None)
 
-    def report(self, label: str, size: int, bound: int, own: Cost, peer: Cost | None) -> None:
+    def report(self, label: str, size: int, own: Cost, peer: Cost | None) -> None:
         growth = own.seconds / max(self.at_first_size.setdefault(label, own).seconds, SECONDS_MIN)
         found = [own.error] if own.error else []
-        found += [f"above {bound // MB} MB"] * (own.peak_bytes > bound)
+        found += [f"above {MEMORY_LIMIT // MB} MB"] * (own.peak_bytes > MEMORY_LIMIT)
         found += [f"{growth:.0f} times the time"] * (peer is not None and growth > GROWTH_MAX)
         # Valkey refuses the commands that only Redis has.
         peer_cells = peer.cells() if peer and not peer.error else "|"
@@ -210,9 +179,9 @@ class Sweep:
         self.findings += [row] * bool(found)
 
 
-def writes_without_a_load(options: Options) -> set[str]:
-    with cluster(options, 1, []) as nodes:
-        writes = set(ask(nodes[0].port, "acl", "cat", "write").split())
+def writes_without_a_load(options: argparse.Namespace) -> set[str]:
+    with cluster(options.kvorum, options.port, 1) as nodes:
+        writes = set(cli(nodes[0].port, "acl", "cat", "write").split())
     if not writes:
         sys.exit("sweep: the node has named no writes")
     templates = (template for family in FAMILIES.values() for _, template in family.loads())
@@ -221,26 +190,23 @@ def writes_without_a_load(options: Options) -> set[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kvorum", default="target/release/kvorum", metavar="BINARY")
+    parser = make_parser(__doc__, port=7601)
     parser.add_argument("--valkey-server", metavar="BINARY", help="[the one on PATH]")
-    parser.add_argument("--port", type=int, default=7601, help="the first of 24 ports [7601]")
     parser.add_argument("--size", type=int, default=25_000, help="the smaller size, in whole thousands [25000]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and template match")
     parser.add_argument("--check", action="store_true", help="only checks that every write has a load")
-    given = parser.parse_args()
-    if given.size <= 0 or given.size % BULK:
+    options = parser.parse_args()
+    if options.size <= 0 or options.size % BULK:
         parser.error("--size takes whole thousands")
-    options = Options(given.kvorum, given.port, MAXMEMORY, "noeviction", 1, [])
     if missing := writes_without_a_load(options):
-        sys.exit(f"sweep: sweep_cases.py has no load for {', '.join(sorted(missing))}")
-    if given.check:
+        sys.exit(f"sweep: bench/sweep/cases.py has no load for {', '.join(sorted(missing))}")
+    if options.check:
         return
-    sweep = Sweep(options, find("valkey-server", given.valkey_server).path, given.only)
+    sweep = Sweep(options, find("valkey-server", options.valkey_server).path)
     print("| Family | Pipelined | Load | Size | Peak MB | CPU ms | Valkey's MB | Valkey's ms | Finding |")
     print("|---|---|---|--:|--:|--:|--:|--:|---|")
     for (name, family), is_pipelined, times in itertools.product(FAMILIES.items(), (True, False), (1, 10)):
-        sweep.run(name, family, given.size * times, is_pipelined)
+        sweep.run(name, family, options.size * times, is_pipelined)
     print(f"\nFindings: {len(sweep.findings)}", *sweep.findings, sep="\n")
     sys.exit(bool(sweep.findings))
 

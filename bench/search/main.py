@@ -4,32 +4,32 @@ Prints the medians of interleaved rounds. README.md describes the method, and ho
 """
 
 import argparse
-import os
 import time
 
-from search_hashes import measure_tags, measure_writes
-from search_node import Timing, server
-from search_vectors import QUERY_COUNT, Graph, Vectors, measure_exact, measure_hnsw
+from harness.options import make_parser
+
+from search.hashes import measure_tags, measure_writes
+from search.node import Timing, server
+from search.vectors import QUERY_COUNT, Graph, Vectors, measure_exact, measure_hnsw
 
 PARTS = ["tags", "writes", "exact", "hnsw"]
 COUNT_MIN = 100
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("embeddings", nargs="?", help="a .npy file with a row per sentence, for exact and hnsw")
-    parser.add_argument("--kvorum", required=True, help="the binary")
-    parser.add_argument("--parts", default=",".join(PARTS), help="what to measure")
-    parser.add_argument("--vectors", type=int, default=100_000, help="in the index")
-    parser.add_argument("--m", type=int, default=16, help="of all three graphs")
-    parser.add_argument("--ef-construction", type=int, default=40, help="of all three graphs")
-    parser.add_argument("--replacements", type=int, default=5, help="of every vector; 0 leaves this out")
-    parser.add_argument("--hashes", type=int, default=1_000_000, help="under the tag query")
-    parser.add_argument("--writes", type=int, default=200_000, help="per slice; half with text, a quarter with vectors")
-    parser.add_argument("--storage", choices=["memory", "disk"], default="memory", help="of the node")
-    parser.add_argument("--rounds", type=int, default=5, help="of each comparison")
-    parser.add_argument("--seconds", type=float, default=1, help="the least length of a slice of queries")
-    parser.add_argument("--port", type=int, default=19600, help="the node also takes those 10 and 20 above")
+    parser = make_parser(__doc__, port=19600)
+    add = parser.add_argument
+    add("embeddings", nargs="?", help="a .npy file with a row per sentence, for exact and hnsw")
+    add("--parts", default=",".join(PARTS), help="what to measure [%(default)s]")
+    add("--vectors", type=int, default=100_000, help="in the index [%(default)s]")
+    add("--m", type=int, default=16, help="of all three graphs [%(default)s]")
+    add("--ef-construction", type=int, default=40, help="of all three graphs [%(default)s]")
+    add("--replacements", type=int, default=5, help="of every vector; 0 leaves this out [%(default)s]")
+    add("--hashes", type=int, default=1_000_000, help="under the tag query [%(default)s]")
+    add("--writes", type=int, default=200_000, help="per slice [%(default)s]; half with text, a quarter with vectors")
+    add("--storage", choices=["memory", "disk"], default="memory", help="of the node [%(default)s]")
+    add("--rounds", type=int, default=5, help="of each comparison [%(default)s]")
+    add("--seconds", type=float, default=1, help="the least length of a slice of queries [%(default)s]")
     given = parser.parse_args()
     given.parts = given.parts.split(",")
     if not set(given.parts) <= set(PARTS):
@@ -51,7 +51,7 @@ def main() -> None:
         print(f"{given.vectors:,} vectors of {vectors.dimensions} dimensions, {len(vectors.real):,} of them real.")
         print(f"{QUERY_COUNT:,} other real ones are the queries.\n")
     for part in given.parts:
-        with server(os.path.abspath(given.kvorum), given.port, given.storage) as node:
+        with server(given.kvorum, given.port, given.storage) as node:
             if part == "tags":
                 measure_tags(node, timing, given.hashes)
             elif part == "writes":

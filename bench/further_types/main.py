@@ -5,7 +5,7 @@ rounds. "Busy" is the server's share of its core: well below 100 %, the clients 
 
 writes    CF.ADD, CMS.INCRBY, TOPK.ADD, TDIGEST.ADD and TS.ADD beside their modules, or else beside Kvorum's HSET.
 bytes     Bytes per sample of a series with a sample every 10 seconds, by MEMORY USAGE.
-vectors   VADD, and VSIM's rate and recall with default options. This needs search.py's packages and embeddings.
+vectors   VADD, and VSIM's rate and recall with default options. This needs bench/search/run's packages and embeddings.
 throttle  CL.THROTTLE beside the same limiter as a script.
 """
 
@@ -14,17 +14,19 @@ import itertools
 import os
 import random
 import re
-import socket
 import statistics
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 
-from bounded import encode
-from data_types import valkey
-from further_types_clients import CLIENTS, WAVE, Load, Slice, measure
-from search_node import Server, command, print_table, ratio, server
+from harness.client import connect, encode
+from harness.nodes import launcher
+from harness.options import make_parser
+from harness.rounds import interleave, print_table, ratio
+from search.node import Server, command, server
+
+from further_types.clients import CLIENTS, WAVE, Load, Slice, measure
 
 PARTS = ["writes", "bytes", "vectors", "throttle"]
 HEADS = ["Requests/s", "Busy", "Beside", "Requests/s", "Busy", "Ratio"]
@@ -54,13 +56,12 @@ return {limited, limit, math.floor((tolerance - ahead) / interval), retry, math.
 def redis_server(binary: str, port: int, modules: list[str], cores: set[int]) -> Iterator[Server]:
     flags = [word for module in modules for word in ("--loadmodule", os.path.abspath(module))]
     own_cores = os.sched_getaffinity(0)
-    with ExitStack() as stack:
+    with launcher() as launch:
         os.sched_setaffinity(0, cores)
-        stack.enter_context(valkey(binary, port, flags))
+        node = launch.valkey(binary, port, flags)
         os.sched_setaffinity(0, own_cores)
-        redis = Server(0, stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=60)))
-        redis.pid = int(re.findall(rb"process_id:(\d+)", redis.stream(command("INFO server")))[0])
-        yield redis
+        with connect(port) as connection:
+            yield Server(node, connection)
 
 
 def prepare(texts: Iterable[str], success: bytes) -> Load:
@@ -73,19 +74,15 @@ def from_new_keys(side: Server, creations: list[str], load: Load) -> Slice:
 
 
 def compare(name: str, sides: dict[str, Callable[[], Slice]], rounds: int) -> list[list[str]]:
-    """Returns a row for the first side beside each other one. Each round starts with the next side."""
-    slices: dict[str, list[Slice]] = {side: [] for side in sides}
-    ours, *others = order = list(sides)
-    for _ in range(rounds):
-        for side in order:
-            slices[side].append(sides[side]())
-        order = order[1:] + order[:1]
+    """Returns a row for the first side beside each other one."""
+    slices = interleave(sides, rounds)
+    ours, *others = sides
     rates = {side: [each.rate for each in slices[side]] for side in sides}
 
     def cells(side: str) -> list[str]:
         return [f"{statistics.median(rates[side]):,.0f}", f"{statistics.median(s.busy for s in slices[side]):.0%}"]
 
-    return [[name, *cells(ours), side, *cells(side), ratio(rates[ours], rates[side])] for side in others]
+    return [[name, *cells(ours), side, *cells(side), str(ratio(rates[ours], rates[side]))] for side in others]
 
 
 def measure_writes(node: Server, redis: Server, given: argparse.Namespace) -> None:
@@ -151,7 +148,7 @@ def warm_up(node: Server, query: bytes, load: Load) -> None:
 
 def measure_vectors(node: Server, redis: Server, given: argparse.Namespace) -> None:
     # Imported here, so that the other parts need no packages.
-    from search_vectors import K, Vectors
+    from search.vectors import K, Vectors
 
     vectors, success = Vectors(given.embeddings, given.vectors), b"*%d\r" % K
     print(f"{given.vectors:,} vectors of {vectors.dimensions} dimensions, {len(vectors.real):,} of them real.")
@@ -200,12 +197,11 @@ def measure_throttle(node: Server, redis: Server, given: argparse.Namespace) -> 
 
 def parse_options() -> argparse.Namespace:
     writes = ["CF.ADD", "CMS.INCRBY", "TOPK.ADD", "TDIGEST.ADD", "TS.ADD"]
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser = make_parser(__doc__, port=19700)
     parser.add_argument("--redis", default="redis-server", help="of Redis 8.8")
     parser.add_argument("--bloom", metavar="MODULE", help="redisbloom.so")
     parser.add_argument("--timeseries", metavar="MODULE", help="redistimeseries.so")
-    parser.add_argument("--embeddings", help="a .npy file with a row per sentence, as for search.py")
+    parser.add_argument("--embeddings", help="a .npy file with a row per sentence, as for bench/search/run")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--writes", nargs="+", choices=writes, default=writes, help="of the part of that name")
     parser.add_argument("--requests", type=int, default=400_000, help="per slice of writes and throttle")
@@ -213,7 +209,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--vectors", type=int, default=20_000, help="Kvorum scans a set of fewer than 8,192")
     parser.add_argument("--queries", type=int, default=4 * WAVE, help="per slice of VSIM")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--port", type=int, default=19700, help="also takes those 10, 20 and 30 above")
     given = parser.parse_args()
     if "vectors" in given.only and not given.embeddings:
         parser.error("vectors needs --embeddings")
@@ -230,10 +225,10 @@ def main() -> None:
     modules = [module for module in (given.bloom, given.timeseries) if module]
     for part in given.only:
         with (
-            server(os.path.abspath(given.kvorum), given.port, "memory") as node,
-            redis_server(given.redis, given.port + 30, modules, os.sched_getaffinity(node.pid)) as redis,
+            server(given.kvorum, given.port, "memory") as ours,
+            redis_server(given.redis, given.port + 30, modules, os.sched_getaffinity(ours.node.process.pid)) as redis,
         ):
-            parts[part](node, redis, given)
+            parts[part](ours, redis, given)
     print(f"The run took {time.monotonic() - start:.0f} s.")
 
 

@@ -1,4 +1,4 @@
-"""The parts of search.py without a library beside them: a tag query beside HGETALL, and indexed beside plain HSETs."""
+"""The parts without a library beside them: a tag query beside HGETALL, and indexed beside plain HSETs."""
 
 import itertools
 import random
@@ -8,8 +8,10 @@ import sys
 import time
 from functools import partial
 
-from bounded import encode
-from search_node import Server, Timing, print_table, ratio
+from harness.client import encode
+from harness.rounds import interleave, print_table, ratio
+
+from search.node import Server, Timing
 
 SCHEMA = "email TAG age NUMERIC"
 SAMPLE_COUNT = 50_000
@@ -63,11 +65,10 @@ def measure_tags(server: Server, timing: Timing, count: int) -> None:
     rows = []
     for title, method in [("One at a time", Lookups.one_at_a_time), ("Pipelined", Lookups.pipelined)]:
         works = {name: partial(method, side) for name, side in sides.items()}
-        rates = timing.interleave(
-            {name: partial(timing.rate, work, BATCH_SIZE, server.cpu_seconds) for name, work in works.items()}
-        )
+        slices = {name: partial(timing.rate, work, BATCH_SIZE, server.cpu_seconds) for name, work in works.items()}
+        rates = interleave(slices, timing.rounds)
         costs = [f"{1e6 / statistics.median(rates[name]):.2f}" for name in sides]
-        rows.append([title, *costs, ratio(rates["read"], rates["search"])])
+        rows.append([title, *costs, str(ratio(rates["read"], rates["search"]))])
     print_table([f"CPU µs to read one of {count:,} hashes", "Tag query", "HGETALL", "Ratio"], rows)
     print(f"The index of a tag and a number has {server.index_bytes() / count:.0f} bytes per hash.\n", flush=True)
 
@@ -100,9 +101,9 @@ def measure_writes(server: Server, timing: Timing, count: int) -> None:
     for title, schema, additions in loads:
         requests = b"".join(hset(number, *more) for number, more in enumerate(additions))
         load = (requests, len(additions), 3 + len(additions[0]) // 2)
-        rates = timing.interleave(
-            {"indexed": partial(write_rate, server, schema, *load), "plain": partial(write_rate, server, None, *load)}
-        )
+        indexed, plain = (partial(write_rate, server, each, *load) for each in (schema, None))
+        slices = {"indexed": indexed, "plain": plain}
+        rates = interleave(slices, timing.rounds)
         medians = [f"{statistics.median(each):,.0f}" for each in rates.values()]
-        rows.append([title, *medians, ratio(rates["indexed"], rates["plain"])])
+        rows.append([title, *medians, str(ratio(rates["indexed"], rates["plain"]))])
     print_table(["HSETs per second", "Indexed", "Without an index", "Ratio"], rows)

@@ -1,23 +1,10 @@
 """The figures of all rounds of compare.py, and their Markdown tables."""
 
-import statistics
 from dataclasses import dataclass
-from typing import NamedTuple
 
-from compare_tools import Figures
+from harness.rounds import Spread, markdown, ratio, spread
 
-
-class Spread(NamedTuple):
-    median: float
-    lowest: float
-    highest: float
-
-    def __str__(self) -> str:
-        return f"{self.median:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
-
-
-def spread(values: list[float]) -> Spread:
-    return Spread(statistics.median(values), min(values), max(values))
+from comparison.tools import Figures
 
 
 @dataclass
@@ -34,15 +21,8 @@ class Results:
         return spread([run[name] for run in self.runs[load][system]])
 
     def ratio(self, load: str, system: str, name: str) -> Spread:
-        """Divides each round by the baseline's same round, which cancels slow changes in the machine's speed."""
-        rounds = zip(self.runs[load][system], self.runs[load][self.baseline], strict=True)
-        return spread([run[name] / base[name] for run, base in rounds])
-
-
-def markdown(labels: list[str], figures: list[str], rows: list[list[str]]) -> str:
-    rule = "|" + "---|" * len(labels) + "--:|" * len(figures)
-    head, *body = (f"| {' | '.join(row)} |" for row in [labels + figures, *rows])
-    return "\n".join([head, rule, *body])
+        """To the baseline."""
+        return ratio(*([run[name] for run in self.runs[load][each]] for each in (system, self.baseline)))
 
 
 def throughput_table(results: Results) -> str:
@@ -50,8 +30,8 @@ def throughput_table(results: Results) -> str:
     for load, systems in results.runs.items():
         for system in systems:
             rate, cpu = (results.figure(load, system, name).median for name in ("rps", "cpu_us"))
-            ratio = "1" if system == results.baseline else str(results.ratio(load, system, "rps"))
-            rows.append([load, system, f"{rate:,.0f}", ratio, f"{cpu:.2f}"])
+            relative = "1" if system == results.baseline else str(results.ratio(load, system, "rps"))
+            rows.append([load, system, f"{rate:,.0f}", relative, f"{cpu:.2f}"])
     return markdown(["Load", "System"], ["Requests/s", "Ratio (lowest to highest)", "CPU µs per request"], rows)
 
 

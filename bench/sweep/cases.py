@@ -1,4 +1,4 @@
-"""The loads of sweep.py. Every write of the command table needs at least one.
+"""The loads of bench/sweep/run. Every write of the command table needs at least one.
 
 A load is a template of requests, which `;` separates. In it, `{i}` is the number of the repetition and `{n}` the size,
 a count of elements. A part in square brackets stands for 1,000 copies, with `{j}` counting on through all repetitions.

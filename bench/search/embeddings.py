@@ -1,4 +1,4 @@
-"""Embeds lines of text with all-MiniLM-L6-v2 for search.py. The model (90 MB) comes from the Hugging Face Hub."""
+"""Embeds lines of text with all-MiniLM-L6-v2 for the benchmark. The model (90 MB) comes from the Hugging Face Hub."""
 
 # mypy: disable-error-code="import-not-found, import-untyped"
 

@@ -1,0 +1,1 @@
+"""The benchmark of sketches, time series, vector sets and CL.THROTTLE."""
