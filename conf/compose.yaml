@@ -11,6 +11,8 @@ x-node: &node
   # Longer than the node's shutdown-timeout, so that it can hand its groups over.
   stop_grace_period: 15s
   read_only: true
+  # A node holds as much data as fits within this limit.
+  mem_limit: 1g
   environment:
     KVORUM_REQUIREPASS: ${KVORUM_REQUIREPASS:?choose a password for the cluster}
     KVORUM_INITIAL_CLUSTER: kvorum-1:6379,kvorum-2:6379,kvorum-3:6379

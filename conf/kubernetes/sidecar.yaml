@@ -35,8 +35,6 @@ spec:
               value: /run/secrets/kvorum/password
             - name: KVORUM_THREADS
               value: "1"
-            - name: KVORUM_MAXMEMORY_CLIENTS
-              value: 64mb
           # There is no liveness probe, because a proxy finds its cluster again by itself.
           startupProbe:
             exec: {command: [kvorum, health]}

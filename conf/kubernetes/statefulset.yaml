@@ -60,9 +60,6 @@ spec:
             # A directory of the node's own; the top of the volume belongs to root.
             - name: KVORUM_DATA_DIR
               value: /data/node
-            # Of the memory limit below. The rest is for the log, snapshots and clients.
-            - name: KVORUM_MAXMEMORY
-              value: 60%
           ports:
             - {name: client, containerPort: 6379}
             - {name: peer, containerPort: 16379}
@@ -85,6 +82,7 @@ spec:
               exec: {command: [sleep, "5"]}
           resources:
             requests: {cpu: 500m, memory: 2Gi}
+            # The node holds as much data as fits within this limit.
             limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false

@@ -18,6 +18,30 @@ groups:
           summary: "No node of {{ $labels.job }} answers"
           description: Start the nodes, or check the way from Prometheus to their HTTP ports.
 
+      - alert: KvorumClusterSplit
+        expr: kvorum_cluster_split == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is in another cluster than the nodes that it lists"
+          description: Clients see different data. Keep one cluster and join the other nodes to it; /readyz says how.
+
+      - alert: KvorumMemoryFull
+        expr: kvorum_memory_full == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no memory for more data, and can evict nothing"
+          description: Raise the memory limit or maxmemory, delete keys or choose an eviction policy.
+
+      - alert: KvorumReplicaWaitsForMemory
+        expr: kvorum_memory_awaited == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has too little memory for its replicas"
+          description: Raise the node's memory limit to the size that its /readyz names.
+
       - alert: KvorumDiskFull
         expr: kvorum_disk_full == 1
         for: 1m
@@ -32,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes with {{ $labels.error }}"
-          description: For OOM, raise maxmemory or choose an eviction policy. For MISCONF, free disk space.
+          description: For OOM, add memory or choose an eviction policy. For MISCONF, free disk space.
 
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*"} == 0
@@ -91,14 +115,20 @@ groups:
           description: Give the node a faster disk, or a disk of its own.
 
       - alert: KvorumMemoryNearlyFull
-        expr: >-
-          kvorum_memory_keyspace_bytes / (kvorum_memory_max_bytes > 0) > 0.9
-          unless on (job) increase(kvorum_keys_evicted_total[1d]) > 0
+        expr: kvorum_memory_nearly_full == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses over 90% of maxmemory and evicts nothing"
-          description: Raise maxmemory, delete keys or choose an eviction policy.
+          summary: "{{ $labels.instance }} uses 90% of its room for data that it cannot evict"
+          description: Raise the memory limit or maxmemory, delete keys or choose an eviction policy.
+
+      - alert: KvorumIndexSuspended
+        expr: kvorum_search_suspended == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has suspended a search index"
+          description: Its log names the index. Raise the memory limit, delete keys or drop the index.
 
       - alert: KvorumUnknownOutcomes
         expr: increase(kvorum_unknown_outcomes_total[10m]) > 0

@@ -34,10 +34,10 @@ storage:
 history: ""
 
 memory:
-  # Each pod's request and limit.
+  # Each pod's request and limit. A node holds as much data as fits within it.
   limit: 2Gi
-  # The part for data, as a share of the limit or as a size such as 1gb. The rest is for the log, snapshots and clients.
-  maxmemory: 60%
+  # An optional lower limit for the data alone, such as 1gb or 50%. Empty keeps the cluster's setting, and 0 removes it.
+  maxmemory: ""
   # With noeviction a full node refuses writes. For a cache, choose allkeys-weighted.
   policy: noeviction
 

@@ -81,7 +81,9 @@ spec:
             # A directory of the node's own; the top of the volume belongs to root.
             - {name: KVORUM_DATA_DIR, value: /data/node}
             - {name: KVORUM_STORAGE, value: {{ .Values.storage.type }}}
+            {{- if not (has .Values.memory.maxmemory (list "" nil)) }}
             - {name: KVORUM_MAXMEMORY, value: {{ include "kvorum.word" .Values.memory.maxmemory }}}
+            {{- end }}
             - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy }}}
             {{- if .Values.zones.enabled }}
             - name: KVORUM_AVAILABILITY_ZONE
