@@ -61,7 +61,7 @@ pub use transport::{
     ASK_BYTES_MAX, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelSender, GroupNetwork, PUBLISHED_BYTES_MAX,
     PeerNetwork, PeerState, RaftPort, Receiver, Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
 };
-pub(crate) use transport::{Ask, MESSAGE_BYTES_MAX, inquire, lease_objection};
+pub(crate) use transport::{Ask, MESSAGE_BYTES_MAX, OfferedSnapshot, inquire, lease_objection, stand_in};
 #[cfg(test)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};
 pub(crate) use types::LeaderId;

@@ -40,6 +40,8 @@ const EARLIER_PART: u64 = 8;
 const EARLIER_STEPS: u64 = 4;
 /// A threshold that follows the data is staggered upwards instead, so that no replica writes more snapshot than log.
 const LATER_PART: u64 = 16;
+/// A follower that demands a smaller snapshot gets one when the data has shrunk by this part.
+const SHRUNK_PART: u64 = 16;
 
 /// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. This many bytes of that work
 /// count as one byte of log towards the next snapshot, because they take about as long to replay.
@@ -231,7 +233,7 @@ impl Upkeep {
     /// Ends a wait for memory that holds up a received snapshot. § Only openraft knows that it will install the
     /// snapshot. A snapshot that was built here ends with an applied entry, and so changes nothing.
     async fn give_way_to_install(&self) {
-        if self.group.state().is_short_of_memory()
+        if (self.group.state().is_short_of_memory() || self.group.state().progress.stalled_load_bytes().is_some())
             && let Ok(Some(last)) = self.group.raft().with_raft_state(|state| state.snapshot_meta.last_log_id).await
         {
             self.group.state().refilled.expect_install(last);
@@ -269,7 +271,11 @@ impl Upkeep {
             self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
         let has_many_entries = applied.index.saturating_sub(index.unwrap_or(0)) >= bounds.entries_max(before as u64);
         let is_due = replay_bytes >= log_bytes_wanted || has_many_entries || has_shrunk || self.group.owes_snapshot();
-        if index >= Some(applied.index) || !is_due || self.space.is_short() {
+        let progress = &self.group.state().progress;
+        let is_smaller = bounds.data_bytes < covered.data_bytes_max - covered.data_bytes_max / SHRUNK_PART;
+        let is_demanded = (progress.is_smaller_demanded.swap(false, Ordering::Relaxed) && is_smaller)
+            || (index.unwrap_or(0) + 1..=applied.index).contains(&progress.demanded_index.load(Ordering::Relaxed));
+        if index >= Some(applied.index) || !(is_due || is_demanded) || self.space.is_short() {
             return;
         }
         covered.next_bytes_max.get_or_insert(bounds.data_bytes);
@@ -283,7 +289,10 @@ impl Upkeep {
         // § Keep no covered entries when space is short, since the log alone may have filled the disk.
         let is_short = self.space.is_short();
         let entry_bytes = self.log.bytes() / self.log.entry_count().max(1);
-        let kept = if is_short { 0 } else { bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4)) };
+        let demanded_index = self.group.state().progress.demanded_index.load(Ordering::Relaxed);
+        let keeps_none = is_short || self.log.purged_index().unwrap_or(0) < demanded_index;
+        let kept =
+            if keeps_none { 0 } else { bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4)) };
         let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
         let mut bytes_max = if is_short { self.log_bytes_max.saturating_mul(2) } else { bounds.full() };
         // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after

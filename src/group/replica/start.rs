@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
@@ -46,9 +47,9 @@ use crate::keyspace::{HashSecret, Keyspace};
 use crate::planted::{self, Bug};
 use crate::raft::election::{LeaderSighting, RoleChanges, won};
 use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
-use crate::raft::snapshot::SnapshotTurns;
+use crate::raft::snapshot::{SnapshotFiles, SnapshotTurns};
 use crate::raft::{
-    Acks, Entry, LeaderId, LogId, Member, ReplicaPlace, SET_ASIDE, Transport, Walls, blocking_on_new_thread, promise,
+    Acks, Entry, LeaderId, LogId, Member, ReplicaPlace, SET_ASIDE, Transport, Walls, blocking_on_new_thread, promise, stand_in, OfferedSnapshot,
 };
 use crate::task::{self, Spawn};
 
@@ -118,11 +119,48 @@ impl ReplicaSeed {
             // Use a gate that never waits: entries in a log in memory take as much memory waiting as they do applied.
             return Ok(GroupMachine { state, log, snapshots: None, gate: GrowthGate::default() });
         }
-        let (loading, opening) = (state.clone(), log.clone());
-        let (disk, turns) = (self.disk.clone(), self.snapshot_turns.clone());
-        let open = async move { SnapshotStore::open(disk, directory, turns, &loading, &opening).await };
-        let snapshots = Some(blocking_on_new_thread(open).await??);
-        Ok(GroupMachine { state, log, snapshots, gate })
+        let mut files = None;
+        loop {
+            let (loading, opening, directory) = (state.clone(), log.clone(), directory.clone());
+            let (disk, turns) = (self.disk.clone(), self.snapshot_turns.clone());
+            let open = async move { SnapshotStore::open(disk, directory, turns, &loading, &opening).await };
+            let mut open = pin!(blocking_on_new_thread(open));
+            let (opened, offer) = tokio::select! {
+                biased;
+                opened = &mut open => (opened, None),
+                offer = self.await_offer(&state, &log, &mut files) => (open.await, offer),
+            };
+            self.transport.deregister(state.id, state.replica);
+            state.progress.set_stalled_load(0);
+            match offer.zip(files.as_ref()) {
+                Some((offer, files)) => state.store_offer(offer, files, log.clone()).await?,
+                None => return Ok(GroupMachine { state, log, snapshots: Some(opened??), gate }),
+            }
+        }
+    }
+
+    /// Returns a received snapshot to which the replica's stalled load gives way; see `state_machine/stall.rs`.
+    /// `files` outlasts the attempts, so that each stored snapshot removes the one before it.
+    async fn await_offer(
+        &self,
+        state: &GroupState,
+        log: &GroupLog,
+        files: &mut Option<SnapshotFiles>,
+    ) -> Option<OfferedSnapshot> {
+        state.progress.load_stalled(u64::MAX).await;
+        let (directory, (port, mut offers)) = (self.directory(state.id, state.replica), stand_in());
+        if files.is_none() {
+            *files = Some(SnapshotFiles::open(self.disk.clone(), directory.clone()).ok()?);
+        }
+        let place = self.place(Storage::Disk, directory, Arc::default());
+        self.transport.register_port(state.id, state.replica, port, place);
+        self.transport.attach_progress(state.id, state.replica, state.progress.clone());
+        loop {
+            let offer = offers.recv().await?;
+            if state.give_way_to(&offer, log) {
+                return Some(offer);
+            }
+        }
     }
 
     /// § Delays the start of a replica that has ever voted, so that it casts no vote while a lease may still rest on

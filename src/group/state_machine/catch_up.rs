@@ -215,7 +215,9 @@ impl GroupState {
     /// Returns when the replica may load more of its snapshot.
     pub(super) async fn await_turn_to_load(&self, load: Load) -> io::Result<()> {
         self.note_load(load);
+        let began = Instant::now();
         while self.room.node.get().is_some_and(|node| node.holds_back_load(self)) {
+            self.note_load_waits(began.elapsed())?;
             self.room.sleep(Thread::Loader).await?;
         }
         Ok(())

@@ -136,8 +136,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
-        // § A copy that openraft has not accepted yet is ahead of the log.
-        if self.state.progress.lacks_keys() { None } else { Some(self.get_snapshot_builder().await) }
+        // § A copy that openraft has not accepted yet is ahead of the log, and an abandoned install is not whole.
+        if self.state.progress.installs().is_multiple_of(2) { Some(self.get_snapshot_builder().await) } else { None }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -160,7 +160,19 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             self.state.pending.unknown_through(log_id.leader_id);
         }
         match &self.snapshots {
-            Some(store) => self.state.progress.install(store.install(&self.state, &self.log, meta, snapshot)).await?,
+            Some(store) => {
+                let installed =
+                    self.state.progress.install(store.install(&self.state, &self.log, meta, snapshot)).await;
+                self.state.progress.set_stalled_load(0);
+                match installed {
+                    // § The file is published, and apply skips every entry until the next install; see `stall.rs`.
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted && self.state.is_load_replaced() => {
+                        meta.last_log_id.into_iter().for_each(|log_id| self.log.snapshot_saved(log_id));
+                        self.log.flush().await?;
+                    }
+                    installed => installed?,
+                }
+            }
             // `refill.rs` has loaded it already.
             None => meta.last_log_id.into_iter().for_each(|log_id| self.log.snapshot_saved(log_id)),
         }

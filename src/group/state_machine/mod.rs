@@ -5,7 +5,7 @@
 //! `snapshot` saves and loads all of this state; `live_snapshot` and `refill` do so without files.
 //! `direct` applies a lone
 //! replica's ops before they are logged. `room` waits for the memory that `need` expects an entry to take, and
-//! `catch_up` keeps a node's replicas in step while they are behind.
+//! `catch_up` keeps a node's replicas in step while they are behind. `stall` replaces a snapshot that cannot fit.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
 //!
 //! Three choices here are not obvious:
@@ -34,6 +34,7 @@ mod refill;
 mod room;
 mod slots;
 mod snapshot;
+mod stall;
 
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;

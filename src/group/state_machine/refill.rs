@@ -58,6 +58,10 @@ impl Refilled {
         self.end.fetch_max(last.index + 1, Ordering::SeqCst);
     }
 
+    pub(super) fn ends_behind(&self, index: u64) -> bool {
+        self.end.load(Ordering::SeqCst) > index + 1
+    }
+
     fn end_with(&self, loaded: LogId) -> bool {
         let needed = self.needed.lock();
         let is_whole = *needed <= Some(loaded);

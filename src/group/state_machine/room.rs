@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::group::state_machine::catch_up::{CatchUp, Course};
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
+use crate::group::state_machine::stall::LoadedFile;
 use crate::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use crate::planted::{self, Bug};
 use crate::platform;
@@ -44,6 +45,7 @@ pub(crate) struct ApplyRoom {
     pub(super) ledger: Arc<Ledger>,
     pub(super) node: OnceLock<Arc<CatchUp>>,
     pub(super) course: Course,
+    pub(super) file: Mutex<LoadedFile>,
     log: Option<GroupLog>,
     /// The keys of a replica that starts or is refilled, which the ledger would take for overhead.
     uncounted: Mutex<Option<Grant>>,
@@ -244,6 +246,9 @@ impl GroupState {
             self.progress.set_short_of_memory(true);
             if began.elapsed() >= LASTING_MIN {
                 self.report_need(bytes);
+            }
+            if thread == Thread::Loader {
+                self.note_load_waits(began.elapsed())?;
             }
             room.ledger.note_awaited();
             room.log.iter().for_each(GroupLog::drop_payloads);

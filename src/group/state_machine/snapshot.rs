@@ -24,6 +24,7 @@ use crate::group::state_machine::following::FollowState;
 use crate::group::state_machine::group_state::{Applied, GroupState};
 use crate::group::state_machine::room::Thread;
 use crate::group::state_machine::slots::SlotTable;
+use crate::group::state_machine::stall::LoadedFile;
 use crate::keyspace::{Bucket, SlotState};
 use crate::ledger::{Grant, Part};
 use crate::planted::{self, Bug};
@@ -142,7 +143,10 @@ impl SnapshotStore {
     ) -> io::Result<Self> {
         let mut files = SnapshotFiles::open(disk, directory)?;
         if let Some(path) = files.newest() {
-            load_within_room(SnapshotReader::open(files.disk(), &path)?, state, || async {}).await?;
+            let reader = SnapshotReader::open(files.disk(), &path)?;
+            state
+                .begin_load(LoadedFile { bytes: reader.unread_bytes(), last_index: log.snapshot_index().unwrap_or(0) });
+            load_within_room(reader, state, || async {}).await?;
             let Applied { log_id, membership, .. } = state.applied();
             files.adopt(SnapshotMeta { last_log_id: log_id, last_membership: membership }, path)?;
         }
@@ -185,6 +189,7 @@ impl SnapshotStore {
         match self.files.publish(meta.clone(), &received.path).await {
             Ok(snapshot) => {
                 let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
+                state.begin_load(LoadedFile { bytes, last_index: meta.last_log_id.map_or(0, |last| last.index) });
                 replace_state(state, move || SnapshotReader::open(files.disk(), &snapshot.snapshot.path)).await?;
                 state.snapshot_threshold.note_snapshot(bytes);
                 tracing::info!(group = %state.id, bytes, "installed a snapshot");

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cluster::ReplicaId;
@@ -30,6 +30,12 @@ pub struct Progress {
     is_short_of_memory: AtomicBool,
     refused: Mutex<Option<RefusedAppend>>,
     lacks_keys: AtomicBool,
+    /// The size of the snapshot file whose load has stalled for lack of memory, or 0.
+    stalled_bytes: watch::Sender<u64>,
+    /// On a leader: a follower with a stalled load needs a snapshot in place of the entry with this index.
+    pub(crate) demanded_index: AtomicU64,
+    /// On a leader: such a follower has refused the present snapshot as too large.
+    pub(crate) is_smaller_demanded: AtomicBool,
     #[cfg(test)]
     pub delay_ms: AtomicU64,
 }
@@ -110,6 +116,20 @@ impl Progress {
         self.lacks_keys.load(Ordering::SeqCst)
     }
 
+    /// 0 ends the stall.
+    pub(crate) fn set_stalled_load(&self, file_bytes: u64) {
+        self.stalled_bytes.send_if_modified(|bytes| std::mem::replace(bytes, file_bytes) != file_bytes);
+    }
+
+    pub(crate) fn stalled_load_bytes(&self) -> Option<u64> {
+        Some(*self.stalled_bytes.borrow()).filter(|bytes| *bytes > 0)
+    }
+
+    /// Returns when the load of a file of at most `bytes_max` has stalled.
+    pub(crate) async fn load_stalled(&self, bytes_max: u64) {
+        let _ = self.stalled_bytes.subscribe().wait_for(|bytes| (1..=bytes_max).contains(bytes)).await;
+    }
+
     /// § A replica that could not serve never stands for election. It still votes for others.
     pub(crate) fn may_stand(&self) -> bool {
         !self.is_short_of_memory() && (!self.lacks_keys() || planted::is(Bug::ElectedWithoutKeys))
@@ -140,9 +160,10 @@ impl Progress {
         if planted::is(Bug::FollowerAheadOfLeader) { committed } else { committed.min(self.applied()) }
     }
 
-    /// Runs the install of a snapshot. An install that fails or is dropped leaves the replica unreadable.
+    /// Runs the install of a snapshot. An install that fails or is dropped leaves the replica unreadable until a
+    /// later install succeeds.
     pub async fn install<E>(&self, install: impl Future<Output = Result<(), E>>) -> Result<(), E> {
-        self.installs.fetch_add(1, Ordering::SeqCst);
+        self.installs.fetch_or(1, Ordering::SeqCst);
         install.await?;
         self.installs.fetch_add(1, Ordering::SeqCst);
         Ok(())

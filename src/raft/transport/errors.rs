@@ -99,7 +99,8 @@ pub enum Refusal {
     Busy = 2,
     #[error("stopped before it could answer")]
     Stopped = 3,
-    /// As the answer to an append: the replica has dropped its keys, and needs a snapshot.
+    /// As the answer to an append: the replica lacks its keys, and needs a snapshot. As the answer to the beginning of
+    /// a transfer: the replica needs a smaller snapshot.
     #[error("no such snapshot transfer")]
     NoTransfer = 4,
     #[error("snapshot length or checksum do not match")]

@@ -198,6 +198,8 @@ impl<'a> Inbound<'a> {
                 } else if !append.entries.is_empty() && registered.lacks_keys() && !planted::is(Bug::ElectedWithoutKeys)
                 {
                     demand_snapshot(self.link, request, &append);
+                } else if !append.entries.is_empty() && registered.stalled_load_bytes().is_some() {
+                    self.link.refuse(request, Refusal::NoTransfer);
                 } else if self.shared.room.is_spent() && brings_ops(&append.entries, registered.port.last_log_id()) {
                     // § On a full disk these entries would wait for space and block the replica's later records, above
                     // all its vote. So they are refused, and the leader retries. A new leader's blank entry is

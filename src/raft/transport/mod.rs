@@ -21,6 +21,7 @@
 //! | `channels`, `channel_frames` | streams of messages for forwarded requests |
 //! | `throttle` | rate limit for log messages about refused connections |
 //! | `send_snapshot`, `receive_snapshot` | transferring a snapshot, chunk by chunk |
+//! | `stand_in` | receives a snapshot for a replica that cannot start |
 //!
 //! The transport makes no decisions for Raft: it refuses a frame that it cannot deliver, and Raft retries.
 
@@ -54,6 +55,7 @@ mod registry;
 mod send_snapshot;
 mod side_links;
 mod source;
+mod stand_in;
 mod stats;
 mod tasks;
 mod throttle;
@@ -72,6 +74,7 @@ pub use inbound::{AskReply, Receiver};
 pub use messages::{PUBLISHED_BYTES_MAX, Records};
 pub use network::{GroupNetwork, PeerNetwork};
 pub use registry::{RaftPort, ReplicaPlace};
+pub(crate) use stand_in::{OfferedSnapshot, stand_in};
 #[cfg(test)]
 pub use wire::{Listener, Stream};
 pub use wire::{Tcp, Wire};

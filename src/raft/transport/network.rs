@@ -135,6 +135,10 @@ impl PeerNetwork {
         self.shared.registry.find(self.group, ReplicaId(vote.leader_id.node_id))
     }
 
+    pub(super) fn note_smaller_demanded(&self) {
+        self.progress.iter().for_each(|own| own.is_smaller_demanded.store(true, Ordering::Relaxed));
+    }
+
     fn header(&self, kind: Kind) -> Header {
         Header { kind, group: self.group, target: self.target, request: 0 }
     }
@@ -199,7 +203,7 @@ impl PeerNetwork {
                 return Ok(Ok(None));
             }
             if matches!(answer, Err(CallError::Refused(Refusal::NoTransfer))) {
-                self.meet_demand(Vote { leader_id: leader, committed: true }, sent);
+                self.meet_demand(Vote { leader_id: leader, committed: true }, sent, begins);
             }
             let result: AppendResult = answer.map_err(unreachable)?;
             if matches!(&result, Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= durable) {
@@ -216,8 +220,12 @@ impl PeerNetwork {
     ///
     /// § openraft sends a snapshot only in place of entries that are purged. A new leader may still have them, and may
     /// be unable to commit, and so to purge, without this replica. If the transfer fails, the next append repeats it.
+    /// A leader on disk purges the refused entry `index` instead, since a stalled load is of no use to its quorum.
     #[cold]
-    fn meet_demand(&self, vote: Vote, sent: Boottime) {
+    fn meet_demand(&self, vote: Vote, sent: Boottime, index: u64) {
+        if self.leader(&vote).is_some_and(|leader| leader.place.live.is_none()) {
+            return self.progress.iter().for_each(|own| own.demanded_index.store(index, Ordering::Relaxed));
+        }
         let Some(leader) = self.leader(&vote).filter(|_| !self.acks.has_sent_snapshot_since(self.target, sent)) else {
             return;
         };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -26,6 +27,8 @@ use crate::raft::snapshot::{SnapshotFile, verify, write_in_steps};
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
 /// A transfer that receives nothing for this long is abandoned.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A snapshot replaces a stalled load only if it is smaller by this part.
+const SMALLER_PART: u64 = 64;
 
 pub enum Step {
     Chunk(u64, SnapshotChunk),
@@ -176,6 +179,9 @@ impl Incoming {
     }
 
     async fn run(mut self, request: u64) {
+        if self.registered.stalled_load_bytes().is_some_and(|bytes| self.begin.len >= bytes - bytes / SMALLER_PART) {
+            return self.link.refuse(request, Refusal::NoTransfer);
+        }
         let Some(file) = self.create_file(request).await else { return };
         self.link.answer(request, codec::encode_answer(&[]));
         while let Some(arrival) = self.next().await {
@@ -212,7 +218,19 @@ impl Incoming {
     }
 
     async fn install(self, request: u64, file: SnapshotFile) {
-        match self.registered.port.install_snapshot(self.begin.vote, self.begin.meta, file).await {
+        let mut installing = self.registered.port.install_snapshot(self.begin.vote, self.begin.meta, file);
+        let stalled = OptionFuture::from(self.registered.progress.get().map(|own| own.load_stalled(self.received)));
+        let answer = tokio::select! {
+            biased;
+            answer = &mut installing => answer,
+            Some(()) = stalled => {
+                // The sender offers no other snapshot before it has an answer. § The file must outlive the install.
+                self.link.refuse(request, Refusal::Busy);
+                installing.await;
+                return;
+            }
+        };
+        match answer {
             Some(answer) => self.link.answer(request, codec::encode_answer(&codec::encode_rare(&answer))),
             None => self.link.refuse(request, Refusal::Stopped),
         }

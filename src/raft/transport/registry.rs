@@ -172,6 +172,10 @@ impl Registered {
         self.place.live.as_ref().is_some_and(|live| live.lacks_keys())
     }
 
+    pub(super) fn stalled_load_bytes(&self) -> Option<u64> {
+        self.progress.get()?.stalled_load_bytes()
+    }
+
     /// Resolves when the replica is deregistered.
     pub async fn gone(&self) {
         self.gone.closed().await;

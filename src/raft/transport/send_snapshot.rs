@@ -175,8 +175,11 @@ impl<'a> Transfer<'a> {
     ) -> Result<(Self, Bytes), SendError> {
         let id = random::draw_u64();
         let begin = SnapshotBegin { transfer: id, len, vote, meta };
-        let answer =
-            call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await.map_err(unreachable)?;
+        let answer = call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await;
+        if answer == Err(CallError::Refused(Refusal::NoTransfer)) {
+            network.note_smaller_demanded();
+        }
+        let answer = answer.map_err(unreachable)?;
         let (crc32, _window) = (crc32fast::Hasher::new(), window_grant(network.ledger()));
         Ok((Self { network, id, offset: 0, crc32, unacknowledged: FuturesOrdered::new(), _window }, answer))
     }

@@ -134,6 +134,39 @@ fn a_follower_waits_before_an_entry_whose_ops_build_on_each_other_and_then_takes
     check_recovers_by_snapshot(leader, follower);
 }
 
+/// A follower cannot load its snapshot, until the keys are deleted. `leave` makes that snapshot and kills the follower.
+fn check_takes_a_smaller_snapshot(leave: fn(&Node, &mut Node)) {
+    let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
+    let leader = cluster.leader_of("a");
+    let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
+    leave(leader, follower);
+    start_within(follower, 64);
+    await_shortage(follower);
+    write(leader, "DEL", "a", 10..600, 0);
+    let digest = |node| say(node, "DEBUG DIGEST");
+    eventually(LONG_WAIT, || follower.log(), || digest(leader) == digest(follower));
+    check_ready(follower);
+}
+
+#[test]
+fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
+    check_takes_a_smaller_snapshot(|leader, follower| {
+        follower.kill();
+        write(leader, "SET", "a", 0..600, 100_000);
+        take_snapshot(leader);
+    });
+}
+
+#[test]
+fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
+    check_takes_a_smaller_snapshot(|leader, follower| {
+        write(leader, "SET", "a", 0..600, 100_000);
+        eventually(LONG_WAIT, || follower.log(), || say(leader, "DEBUG DIGEST") == say(follower, "DEBUG DIGEST"));
+        take_snapshot(follower);
+        follower.kill();
+    });
+}
+
 const ONE_GROUP: [&str; 6] = ["--threads", "2", "--groups", "1", "--log-bytes-max", "80mb"];
 
 fn await_shortage(node: &Node) {

@@ -1,0 +1,83 @@
+//! Lets a replica whose snapshot file does not fit in memory take a later, smaller snapshot.
+//!
+//! 1. A load that has long waited for memory is *stalled*. It goes on waiting, in case the room comes.
+//! 2. The transport then answers entries, and snapshots that are no smaller, with a demand for another snapshot.
+//! 3. The leader purges those entries, and takes a new snapshot when its data has shrunk (`replica/maintenance.rs`).
+//! 4. The load gives way to the received snapshot. openraft installs that behind the abandoned install. During a start,
+//!    where openraft does not run yet, the replica stores the snapshot itself and starts from it.
+//!
+//! § The replica's files cover all that it has acknowledged at every step.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::storage::RaftLogStorage;
+
+use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::snapshot::drop_keys;
+use crate::raft::OfferedSnapshot;
+use crate::raft::log::GroupLog;
+use crate::raft::snapshot::{PublishError, SnapshotFiles};
+
+/// A shorter wait is not worth a transfer.
+const STALL_MIN: Duration = Duration::from_secs(3);
+
+/// The snapshot file that is being loaded.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LoadedFile {
+    pub bytes: u64,
+    /// A snapshot that ends behind this index replaces the file.
+    pub last_index: u64,
+}
+
+impl GroupState {
+    /// To be called while a load waits. An error if the load must give way.
+    pub(super) fn note_load_waits(&self, waited: Duration) -> io::Result<()> {
+        if waited >= STALL_MIN && self.room.node.get().is_some_and(|node| node.needed_limit().is_some()) {
+            self.progress.set_stalled_load(self.room.file.lock().bytes);
+        }
+        if self.is_load_replaced() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    }
+
+    pub(super) fn is_load_replaced(&self) -> bool {
+        self.refilled.ends_behind(self.room.file.lock().last_index)
+    }
+
+    /// Has a start's load give way to `offer`, unless the replica must refuse it.
+    ///
+    /// § The snapshot must come from a current leader and lie beyond the whole log. Then nothing is to be truncated,
+    /// and storing it leaves the same files as an ordinary install that a crash has cut short.
+    pub(in crate::group) fn give_way_to(&self, offer: &OfferedSnapshot, log: &GroupLog) -> bool {
+        let last_index = log.last_log_id().map(|last| last.index).max(log.snapshot_index());
+        let beyond = offer.meta.last_log_id.filter(|id| Some(*id) > log.last_log_id() && Some(id.index) > last_index);
+        beyond.filter(|_| Some(offer.vote) >= log.vote()).map(|last| self.refilled.expect_install(last)).is_some()
+    }
+
+    /// Empties the replica, whose load has given way, and makes `offer` its newest snapshot.
+    pub(in crate::group) async fn store_offer(
+        self: &Arc<Self>,
+        offer: OfferedSnapshot,
+        files: &SnapshotFiles,
+        mut log: GroupLog,
+    ) -> io::Result<()> {
+        drop_keys(self).await?;
+        self.note_loaded();
+        log.save_vote(&offer.vote).await?;
+        let last = offer.meta.last_log_id;
+        if let Err(PublishError::Io(error)) = files.publish(offer.meta, &offer.file.path).await {
+            return Err(error);
+        }
+        last.into_iter().for_each(|last| log.snapshot_saved(last));
+        log.flush().await?;
+        tracing::info!(group = %self.id, bytes = offer.file.len, "the replica starts from a smaller snapshot");
+        // A sender that has gone finds the replica's position later.
+        let _ = offer.stored.send(());
+        Ok(())
+    }
+
+    pub(super) fn begin_load(&self, file: LoadedFile) {
+        *self.room.file.lock() = file;
+        self.end_wait_for_room();
+    }
+}
