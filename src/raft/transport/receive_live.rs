@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -18,10 +19,12 @@ use super::link::Link;
 use super::receive_snapshot::{Arrival, Incoming};
 use crate::ledger::{Grant, Part};
 use crate::raft::snapshot::{InMemory, LiveReplica, SnapshotFile};
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{SnapshotMeta, TypeConfig};
 
 /// From this feature level on, every leader sends a snapshot to a replica that demands one.
 const DEMAND_LEVEL: u16 = 5;
+/// How often a whole copy from a deposed leader looks for the next leader.
+const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 
 /// Lets one transfer at a time load into a replica. Transfers from two leaders come over different links.
 pub(super) struct LoadTurn {
@@ -90,7 +93,7 @@ impl Incoming {
         let passing = async {
             tokio::select! {
                 biased;
-                () = replaced => None,
+                () = &mut replaced => None,
                 passed = self.pass_on(first, grant, is_needed.then_some(sender)) => passed,
             }
         };
@@ -100,9 +103,32 @@ impl Incoming {
         let (loaded, passed) = tokio::join!(replica.load(last, chunks), passing);
         let group = self.registered.group;
         let meta = loaded.inspect_err(|error| tracing::warn!(%group, %error, "a snapshot was not loaded")).ok();
-        let installing =
-            self.registered.port.install_snapshot(vote, passed.and(meta)?, SnapshotFile::of_memory(InMemory));
-        installing.await.filter(|response| response.vote != vote || replica.resume())
+        self.install_copy(replica, passed.and(meta)?, replaced).await
+    }
+
+    /// Tells openraft of a copy that has been loaded.
+    ///
+    /// § If the sender was deposed meanwhile, a successor of release 0.4 may never send a snapshot. The copy is then
+    /// installed under the successor's vote. That is safe, since every later leader has the copy's committed entries.
+    async fn install_copy(
+        &self,
+        replica: &dyn LiveReplica,
+        meta: SnapshotMeta,
+        mut replaced: impl Future<Output = ()> + Unpin,
+    ) -> Option<SnapshotResponse<TypeConfig>> {
+        let (port, mut vote) = (&self.registered.port, self.begin.vote);
+        loop {
+            let response = port.install_snapshot(vote, meta.clone(), SnapshotFile::of_memory(InMemory)).await?;
+            if response.vote == vote {
+                return replica.resume().then_some(response);
+            }
+            if self.level >= DEMAND_LEVEL || tokio::time::timeout(SUCCESSOR_POLL, &mut replaced).await.is_ok() {
+                return Some(response);
+            }
+            if response.vote.committed && response.vote.leader_id.node_id != self.registered.replica.0 {
+                vote = response.vote;
+            }
+        }
     }
 
     /// Whether the log has the snapshot's last entry. `None` if the core refuses the sender's vote.

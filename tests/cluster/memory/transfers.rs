@@ -164,6 +164,18 @@ fn a_stalled_refill_is_abandoned_and_the_next_leader_completes_it() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entries() {
+    check_refill_outlasts_its_leader(20);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
+    check_refill_outlasts_its_leader(0);
+}
+
+/// `earlier_count` writes of 500 KB come before those that the follower misses.
+#[cfg(debug_assertions)]
+fn check_refill_outlasts_its_leader(earlier_count: usize) {
     use crate::harness::builds::{Build, start_as};
     use crate::harness::{flags, holds_within, membership, requests};
 
@@ -171,7 +183,7 @@ fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entrie
     // The other nodes keep 8 MiB of their logs.
     cluster.nodes[0].flags.extend(["--log-bytes-max", "1mb"].map(str::to_owned));
     for (node, build) in cluster.nodes.iter_mut().zip([Build::Release04, Build::Release04, Build::Current]) {
-        std::fs::create_dir(failpoints_of(node)).unwrap();
+        std::fs::create_dir(failpoints_of(node)).expect("a new directory");
         node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
         start_as(node, build);
     }
@@ -180,8 +192,8 @@ fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entrie
     let (halt, set) = (failpoints_of(follower).join("refill"), format!("SET k {}", "v".repeat(500_000)));
     let write = |count| (0..count).for_each(|_| drop(requests::say(&mut requests::connect(leader), &set)));
     membership::take_leadership(leader);
-    write(20);
-    std::fs::write(&halt, "").unwrap();
+    write(earlier_count);
+    std::fs::write(&halt, "").expect("writes");
     eventually(
         LONG_WAIT,
         || follower.log(),
@@ -203,7 +215,7 @@ fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entrie
     let before = term();
     leader.kill();
     eventually(LONG_WAIT, || heir.log(), || term() != before);
-    std::fs::remove_file(&halt).unwrap();
+    std::fs::remove_file(&halt).expect("removes");
     eventually(
         LONG_WAIT,
         || follower.log(),
