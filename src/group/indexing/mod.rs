@@ -34,4 +34,4 @@ pub(crate) use indexes::{Lack, Need, Shortfall, Upkept};
 pub(crate) use purse::Purse;
 pub(crate) use shared::{Indexing, backlog_bytes_max};
 pub(crate) use space::{Evictable, Space, Verdict, Wait};
-pub(crate) use suspensions::{Obstacle, Phase, Suspensions};
+pub(crate) use suspensions::{Obstacle, Phase, StoredSuspension, Suspensions};

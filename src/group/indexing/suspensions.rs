@@ -2,12 +2,16 @@
 //!
 //! § All replicas of a node suspend and resume an index together. A search needs every group, so the parts that fit
 //! would only take memory from the keys.
+//!
+//! § A suspension outlasts a restart. The index would otherwise pass for one that has fitted, and take its memory from
+//! writes or from a cache's keys, only to be suspended again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::collections::SortedMap;
@@ -39,13 +43,21 @@ pub(crate) enum Phase {
 }
 
 /// A document that was refused memory.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Obstacle {
     pub key: Bytes,
     pub value_type: ValueType,
     pub record_bytes: usize,
     /// What indexing it takes at least.
     pub needed_bytes: u64,
+}
+
+/// What one replica stores of a suspension.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoredSuspension {
+    id: u64,
+    bytes_min: u64,
+    obstacle: Option<Obstacle>,
 }
 
 #[derive(Debug)]
@@ -59,6 +71,8 @@ struct Suspension {
     may_be_smaller: bool,
     /// Its replica holds it for as long as the document stands.
     obstacle: Weak<Obstacle>,
+    /// The suspension is from before the start. It lasts until the keys are back, since the room is unknown till then.
+    awaits_keys: bool,
 }
 
 impl Obstacle {
@@ -83,8 +97,41 @@ impl Suspensions {
         let obstacle = obstacle.map(Arc::downgrade).unwrap_or_default();
         all.insert(
             id,
-            Suspension { phase: Phase::Resting, since: now, rest, bytes_min, may_be_smaller: false, obstacle },
+            Suspension {
+                phase: Phase::Resting,
+                since: now,
+                rest,
+                bytes_min,
+                may_be_smaller: false,
+                obstacle,
+                awaits_keys: false,
+            },
         );
+    }
+
+    /// `own` is the document that the index was last refused memory for in the storing replica.
+    pub fn to_stored(&self, id: IndexId, own: Option<&Arc<Obstacle>>) -> Option<StoredSuspension> {
+        let all = self.0.lock();
+        let Suspension { bytes_min, obstacle, .. } = all.get(&id)?;
+        let obstacle = own.filter(|own| Arc::as_ptr(own) == obstacle.as_ptr()).map(|own| Obstacle::clone(own));
+        Some(StoredSuspension { id: id.0, bytes_min: *bytes_min, obstacle })
+    }
+
+    /// Returns the index, and the obstacle that the replica must hold.
+    pub fn restore(&self, stored: &StoredSuspension, now: Instant) -> (IndexId, Option<Arc<Obstacle>>) {
+        let (mut all, id, obstacle) = (self.0.lock(), IndexId(stored.id), stored.obstacle.clone().map(Arc::new));
+        let one = all.entry(id).or_insert(Suspension {
+            phase: Phase::Resting,
+            since: now,
+            rest: REST_MIN,
+            bytes_min: 0,
+            may_be_smaller: true,
+            obstacle: Weak::new(),
+            awaits_keys: true,
+        });
+        one.bytes_min = one.bytes_min.max(stored.bytes_min);
+        obstacle.iter().for_each(|obstacle| one.obstacle = Arc::downgrade(obstacle));
+        (id, obstacle)
     }
 
     /// A replica frees its part of the index.
@@ -103,9 +150,14 @@ impl Suspensions {
     }
 
     /// Ends the rests that are over. An index keeps its last phase after it has become whole.
-    pub fn phases(&self, space: &Space, now: Instant) -> SortedMap<IndexId, Phase> {
+    pub fn phases(&self, space: &Space, now: Instant, is_starting: impl Fn() -> bool) -> SortedMap<IndexId, Phase> {
         let mut all = self.0.lock();
         for one in all.values_mut().filter(|one| one.phase == Phase::Resting && now >= one.since + one.rest) {
+            if one.awaits_keys {
+                // `space` may be older than this answer, so the next call judges the room.
+                one.awaits_keys = is_starting();
+                continue;
+            }
             // § A cache would evict for each attempt, and fail at the same document again.
             let is_clear = one.obstacle.strong_count() == 0;
             // A refused document has shown only a part of its size.

@@ -3,6 +3,7 @@
 //! § An index that cannot fit is suspended. It is left out of the cuts, which frees its memory and ends its marks.
 //! Nothing waits for it until it is whole again: no search, write, hand-over or readiness.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -10,10 +11,14 @@ use tokio::time::Instant;
 use crate::collections::SortedMap;
 use crate::command::Schemas;
 use crate::group::indexing::{
-    Cutter, Definitions, Evictable, IndexId, Obstacle, Phase, Room, Shortfall, Space, Verdict, Wait,
+    Cutter, Definitions, Evictable, IndexId, Obstacle, Phase, Room, Shortfall, Space, StoredSuspension, Verdict, Wait,
 };
 use crate::group::replica::handle::Group;
 use crate::ledger::{Grant, Part};
+use crate::raft::{Disk, blocking};
+
+/// The file in a replica's directory that lists its suspensions, in postcard.
+const SUSPENSIONS_FILE: &str = "suspended-indexes";
 
 pub(super) struct IndexRoom {
     group: Arc<Group>,
@@ -26,6 +31,9 @@ pub(super) struct IndexRoom {
     /// Has a cache evict for an obstacle.
     wanted: Grant,
     data_bytes: u64,
+    /// `None` with `--storage memory`.
+    file: Option<(Arc<dyn Disk>, PathBuf)>,
+    stored: Vec<StoredSuspension>,
 }
 
 impl Group {
@@ -56,10 +64,37 @@ impl Group {
 }
 
 impl IndexRoom {
-    pub fn new(group: Arc<Group>) -> Self {
-        let (wanted, (defined, kept, obstacles, wait)) =
-            (Grant::new(&group.memory.ledger, Part::Search), Default::default());
-        Self { group, defined, kept, obstacles, wait, wanted, data_bytes: 0 }
+    /// Restores the suspensions from the replica's directory, if it has one.
+    pub fn new(group: Arc<Group>, directory: Option<(Arc<dyn Disk>, PathBuf)>) -> Self {
+        let file = directory.map(|(disk, directory)| (disk, directory.join(SUSPENSIONS_FILE)));
+        let bytes = file.as_ref().and_then(|(disk, path)| disk.read(path).ok()).unwrap_or_default();
+        let stored: Vec<StoredSuspension> = postcard::from_bytes(&bytes).unwrap_or_default();
+        let mut obstacles = SortedMap::new();
+        for one in &stored {
+            let (id, obstacle) = group.memory.suspensions.restore(one, Instant::now());
+            obstacles.extend(obstacle.map(|obstacle| (id, obstacle)));
+            group.indexing.suspended.lock().insert(id, Phase::Resting);
+            tracing::warn!(group = group.id().0, "a search index stays suspended until there is room for it");
+        }
+        let (wanted, (defined, kept, wait)) = (Grant::new(&group.memory.ledger, Part::Search), Default::default());
+        Self { group, defined, kept, obstacles, wait, wanted, data_bytes: 0, file, stored }
+    }
+
+    /// Stores the suspensions if they have changed. The file is not synced, since losing it only costs one attempt.
+    pub async fn store(&mut self) {
+        let (ids, all) = (self.group.indexing.suspended.lock().clone(), &self.group.memory.suspensions);
+        let stored: Vec<_> = ids.keys().filter_map(|id| all.to_stored(*id, self.obstacles.get(id))).collect();
+        let Some((disk, path)) = self.file.as_ref().filter(|_| stored != self.stored).cloned() else { return };
+        let bytes = postcard::to_stdvec(&stored).expect("numbers and keys encode");
+        self.stored = stored;
+        let write = move || {
+            let temporary = path.with_extension("tmp");
+            let written = disk.create(&temporary).and_then(|file| file.write_at(&bytes, 0));
+            written.and_then(|()| disk.rename(&temporary, &path)).inspect_err(|_| drop(disk.remove(&temporary)))
+        };
+        if let Err(error) = blocking(write).await.flatten() {
+            tracing::warn!(group = self.group.id().0, %error, "the list of suspended indexes was not stored");
+        }
     }
 
     pub fn is_idle(&self) -> bool {
@@ -76,7 +111,8 @@ impl IndexRoom {
         // index that was suspended thus cannot take the room of an older index that fitted.
         let mut queue: Vec<IndexId> = cutter.unfinished().filter(|id| !suspended.contains_key(id)).collect();
         queue.extend(cutter.unfinished().filter(|id| suspended.contains_key(id)));
-        self.obstacles.retain(|id, one| (queue.contains(id) || suspended.contains_key(id)) && one.stands(keyspace));
+        let stands = |one: &Obstacle| !self.group.state.has_replayed() || one.stands(keyspace);
+        self.obstacles.retain(|id, one| (queue.contains(id) || suspended.contains_key(id)) && stands(one));
         let first = queue.first().copied();
         let needed_bytes = first.and_then(|id| self.obstacles.get(&id)).map_or(0, |one| one.needed_bytes);
         let is_probing = first.is_some_and(|id| suspended.get(&id) == Some(&Phase::Probing));
@@ -141,7 +177,7 @@ impl IndexRoom {
     fn follow_suspensions(&mut self, before: SortedMap<IndexId, Phase>, space: &Space) {
         let (indexing, suspensions, group) = (&self.group.indexing, &self.group.memory.suspensions, self.group.id().0);
         let (defined, mut suspended) = (indexing.definitions.lock().1.clone(), SortedMap::new());
-        for (id, phase) in suspensions.phases(space, Instant::now()) {
+        for (id, phase) in suspensions.phases(space, Instant::now(), || self.group.memory.catch_up.is_starting()) {
             let Some(definition) = defined.get(&id) else {
                 if self.defined.contains_key(&id) {
                     suspensions.forget(id);

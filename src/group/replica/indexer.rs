@@ -24,8 +24,8 @@ struct Indexer {
 }
 
 /// Runs until it is aborted with its group, or the runtime shuts down.
-pub(super) async fn keep_indexes(group: Arc<Group>) {
-    let indexer = Indexer { group: group.clone(), cutter: Cutter::default(), room: IndexRoom::new(group.clone()) };
+pub(super) async fn keep_indexes(group: Arc<Group>, room: IndexRoom) {
+    let indexer = Indexer { group: group.clone(), cutter: Cutter::default(), room };
     tokio::select! {
         biased;
         _ = indexer.run() => (),
@@ -62,6 +62,7 @@ impl Indexer {
             state.keyspace.limit_index_backlog(space.backlog_bytes_max() as usize);
             let cut = self.take_cut(&space).await?;
             indexing.cut_taken.notify_one();
+            self.room.store().await;
             let (has_more, data_bytes, is_change) =
                 (cut.has_more, cut.data_bytes, indexing.indexes.is_changed_by(&cut));
             let (is_starved, mut shortfalls) = (cut.is_starved, Vec::new());

@@ -28,6 +28,7 @@ use crate::group::proposal::{Cycle, Submission, submissions};
 use crate::group::proposer::{Intake, Proposer, ProposerParts};
 use crate::group::replica::graph_keeper::keep_vector_graphs;
 use crate::group::replica::handle::Group;
+use crate::group::replica::index_room::IndexRoom;
 use crate::group::replica::indexer::keep_indexes;
 use crate::group::replica::leader_transfer::{Late, Leaderships};
 use crate::group::replica::leadership::LeadershipTask;
@@ -49,7 +50,8 @@ use crate::raft::election::{LeaderSighting, RoleChanges, won};
 use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
 use crate::raft::snapshot::{SnapshotFiles, SnapshotTurns};
 use crate::raft::{
-    Acks, Entry, LeaderId, LogId, Member, ReplicaPlace, SET_ASIDE, Transport, Walls, blocking_on_new_thread, promise, stand_in, OfferedSnapshot,
+    Acks, Entry, LeaderId, LogId, Member, OfferedSnapshot, ReplicaPlace, SET_ASIDE, Transport, Walls,
+    blocking_on_new_thread, promise, stand_in,
 };
 use crate::task::{self, Spawn};
 
@@ -367,7 +369,9 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     };
     tasks.start_on(upkeep.run(), runtime);
     tasks.start_on(keep_account(group.clone()), runtime);
-    tasks.start_on(keep_indexes(group.clone()), runtime);
+    let directory =
+        (seed.storage == Storage::Disk).then(|| (seed.disk.clone(), seed.directory(group.id(), group.replica())));
+    tasks.start_on(keep_indexes(group.clone(), IndexRoom::new(group.clone(), directory)), runtime);
     tasks.start_on(keep_vector_graphs(group.clone()), runtime);
 }
 

@@ -122,6 +122,12 @@ impl CatchUp {
         self.unsized_groups.lock().retain(|expected| *expected != group);
     }
 
+    /// Whether a replica has yet to load or replay what it had before the node's start.
+    pub(crate) fn is_starting(&self) -> bool {
+        let is_unsized = !self.unsized_groups.lock().is_empty();
+        is_unsized || self.states().iter().any(|state| !state.has_replayed() || state.room.uncounted.lock().is_some())
+    }
+
     /// A replica that has long waited for memory, and the limit that it needs.
     pub(crate) fn needed_limit(&self) -> Option<(GroupId, u64)> {
         self.states()

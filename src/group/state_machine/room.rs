@@ -48,7 +48,7 @@ pub(crate) struct ApplyRoom {
     pub(super) file: Mutex<LoadedFile>,
     log: Option<GroupLog>,
     /// The keys of a replica that starts or is refilled, which the ledger would take for overhead.
-    uncounted: Mutex<Option<Grant>>,
+    pub(super) uncounted: Mutex<Option<Grant>>,
     /// What may still be allocated without a new measurement.
     unmeasured_bytes: AtomicU64,
     /// The size of the entries and blocks since the replica's last pass, which bounds how often it makes one.

@@ -196,6 +196,28 @@ fn an_index_that_cannot_fit_is_suspended_and_resumes_when_there_is_room() {
 }
 
 #[test]
+fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_restart() {
+    let mut cluster = in_cgroup(&[]);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(client, &[(&format!("FT.CREATE i SCHEMA {VECTORS}"), "OK"), (COUNT, "0"), ("SELECT 1", "OK")]);
+    assert_eq!(write_all(client, 0..3600, set_vector), 3600);
+    check(client, &[("SWAPDB 0 1", "OK")]);
+    await_suspension(&cluster.nodes[0]);
+    let node = &mut cluster.nodes[0];
+    check_alive(node);
+    node.kill();
+    node.start();
+    await_reply(node, "HGET d:7 n", "7");
+    let client = &mut connect(node);
+    let is_suspended = || {
+        check(client, &[("SET other 1", "OK")]);
+        say(client, "FT.INFO i").ends_with(" suspended 1")
+    };
+    eventually(LONG_WAIT, || node.log(), is_suspended);
+    check_alive(node);
+}
+
+#[test]
 fn the_index_of_a_full_node_fits_again_at_a_restart() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
