@@ -5,6 +5,7 @@ mod client;
 mod inline;
 mod integer;
 mod limits;
+mod numbers;
 mod reply;
 mod request;
 
@@ -12,6 +13,7 @@ pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
 pub use integer::{IntegerText, parse_integer};
 pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits, STRING_BYTES_MAX};
+pub use numbers::double_text;
 pub(crate) use reply::ReplyMeter;
-pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, byte_char, double_text};
+pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, byte_char};
 pub use request::{AwaitedWord, RequestReader, Requests};

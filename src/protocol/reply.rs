@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::protocol::numbers::{double_text, number_line};
+
 /// What the client asked for with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
@@ -362,17 +364,19 @@ impl Reply {
             return;
         }
         self.put_number(b'$', bytes.len() as i64);
-        self.buffer.put_slice(bytes);
-        self.buffer.put_slice(b"\r\n");
+        self.buffer.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(b"\r\n");
     }
 
     /// False if the reply is discarded instead. § Every element asks, since millions of small ones make a large reply.
     #[inline]
     pub(crate) fn make_room(&mut self, bytes: usize) -> bool {
-        let granted = if let Limit::Metered(_, granted) = self.limit { granted } else { usize::MAX };
-        !self.discarded && (self.buffer.len() + bytes <= self.buffer.capacity().min(granted) || self.grow(bytes))
+        let len = self.buffer.len();
+        let must_ask = || matches!(self.limit, Limit::Metered(_, granted) if len + bytes > granted);
+        !self.discarded && ((bytes <= self.buffer.capacity() - len && !must_ask()) || self.grow(bytes))
     }
 
+    #[cold]
     #[inline(never)]
     fn grow(&mut self, bytes: usize) -> bool {
         let len = self.buffer.len();
@@ -502,9 +506,11 @@ impl Reply {
     }
 
     /// Bytes that are encoded already.
+    #[inline]
     pub fn append_raw(&mut self, bytes: &[u8]) {
         if self.make_room(bytes.len()) {
-            self.buffer.put_slice(bytes);
+            // Unlike `put_slice`, this is inlined, and shares its check of the capacity with `make_room`.
+            self.buffer.extend_from_slice(bytes);
         }
     }
 
@@ -525,59 +531,11 @@ impl Reply {
     }
 
     fn number(&mut self, kind: u8, value: i64) {
-        // Most numbers are short, and must not make a buffer grow that was sized for them.
-        if self.make_room(if (0..10_000).contains(&value) { 7 } else { 24 }) {
-            self.put_number(kind, value);
-        }
+        self.append_raw(number_line(kind, value, &mut [0; _]));
     }
 
     fn put_number(&mut self, kind: u8, value: i64) {
-        // Sign, 19 digits, kind, CRLF.
-        let mut text = [0u8; 24];
-        let mut at = text.len() - 2;
-        text[at..].copy_from_slice(b"\r\n");
-        let mut rest = value.unsigned_abs();
-        loop {
-            at -= 1;
-            text[at] = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            if rest == 0 {
-                break;
-            }
-        }
-        if value < 0 {
-            at -= 1;
-            text[at] = b'-';
-        }
-        at -= 1;
-        text[at] = kind;
-        self.buffer.put_slice(&text[at..]);
-    }
-}
-
-/// Redis's `d2string`: integers up to 2^62 in full; others by the shortest digits, in plain notation unless that takes
-/// many zeros (the rules of its fpconv library).
-pub fn double_text(value: f64) -> String {
-    if value.is_nan() {
-        return "nan".to_owned();
-    }
-    if value.is_infinite() {
-        return if value > 0.0 { "inf" } else { "-inf" }.to_owned();
-    }
-    if value.trunc() == value && value.abs() <= (1u64 << 62) as f64 {
-        return if value == 0.0 && value.is_sign_negative() { "-0".to_owned() } else { (value as i64).to_string() };
-    }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("the format's exponent is an integer");
-    let digits_count = digits.bytes().filter(u8::is_ascii_digit).count() as i32;
-    // The power of ten of the last digit.
-    let scale = exponent - (digits_count - 1);
-    let plain = scale >= 0 && exponent.abs() < digits_count + 7 || scale < 0 && (scale > -7 || exponent.abs() < 4);
-    match (plain, exponent < 0) {
-        (true, _) => format!("{value}"),
-        (false, true) => scientific,
-        (false, false) => format!("{digits}e+{exponent}"),
+        self.buffer.extend_from_slice(number_line(kind, value, &mut [0; _]));
     }
 }
 
