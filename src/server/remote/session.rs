@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::acl::Permissions;
 use crate::cluster::{GroupId, NodeId};
-use crate::command::{Flag, table};
+use crate::command::{Flag, WireError, table};
 use crate::group::{BlockingRequest, CallTicket, Group};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
@@ -26,9 +26,9 @@ use crate::server::evaluate::{
     Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose,
 };
 use crate::server::leader::{
-    Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
-    inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal, seal_extended, target_of,
-    unseal, unseal_extended,
+    ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms,
+    WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal,
+    seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::server::per_group::answer_for_group;
 use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
@@ -84,13 +84,13 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         grant: RequestGrant::new(&shared.large_requests, &counted.1.account),
     };
     let mut commands = Requests::default();
-    while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended) {
+    while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended::<CallHead, _>) {
         remote.session.sampler.begin_pipeline();
-        let is_announced = remote.grant.is_held();
+        let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.grant.is_held();
         if remote.answer(head, terms.unwrap_or_default(), &mut commands, data).await.is_none() {
             return;
         }
-        if is_announced {
+        if !is_announcement && remote.grant.is_held() {
             remote.grant.finish(0);
         }
         remote.session.sampler.end_pipeline(&shared);
@@ -142,10 +142,13 @@ impl RemoteSession<'_> {
         // A transaction may have too many commands to be read on a worker.
         read_commands(if head.call.is_evaluated() { &[] } else { &data }, commands)?;
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
+        let is_unannounced = data.len() >= LARGE_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
+        let lacks_room = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
             _ if usize::from(head.database) >= DATABASE_COUNT => return None,
             _ if terms.users_version.is_some_and(|version| version < self.shared.users.version()) => not_done(),
+            _ if lacks_room => self.refusal(&head.call, commands, &data),
             Call::Batch => {
                 self.batch(commands, &data).await;
                 return Some(());
@@ -190,6 +193,32 @@ impl RemoteSession<'_> {
             self.grant.finish(0);
         }
         (data, Response::Replied { written: Vec::new() })
+    }
+
+    /// Asks for the copies of a call that has arrived. § An origin of release 0.4 announces nothing.
+    async fn admit_unannounced(&mut self, bytes: usize) -> bool {
+        let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
+        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
+        let has_room = self.grant.ask(need, &|| false).await;
+        self.grant.settle();
+        has_room
+    }
+
+    /// OOM for a call's first request, or for the largest of a batch. The origin sends the others again.
+    fn refusal(&mut self, call: &Call, commands: &Requests, data: &[u8]) -> Responded {
+        let (refuse, written) = (|reply: &mut Reply| WireError::NoMemoryLeft.reply(reply), Vec::new());
+        if call.is_evaluated() {
+            return (encode_answers(&[answer_with(&self.session, refuse)]).into(), Response::Evaluated { written });
+        }
+        refuse(&mut self.reply);
+        let error = self.reply.take();
+        if *call == Call::Batch {
+            let largest = (0..commands.len()).max_by_key(|index| commands.get(*index, data).span());
+            let ends = std::iter::repeat_n(0, largest.unwrap_or(0)).chain([error.len() as u32]).collect();
+            return (error, Response::Batch { ends, remainder: Remainder::NotDone, written });
+        }
+        // Any reply to a WATCH means that the keys are watched.
+        if *call == Call::Watch { not_done() } else { self.replied(error) }
     }
 
     /// § An origin of release 0.2 cannot pull.
