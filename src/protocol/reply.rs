@@ -63,6 +63,8 @@ pub struct Reply {
     protocol: Protocol,
     discarded: bool,
     limit: Limit,
+    /// Scratch memory that the meter has not been asked for yet.
+    scratch_bytes: u32,
 }
 
 /// What happens before a reply's buffer grows.
@@ -208,12 +210,23 @@ impl Reply {
     /// False if the meter has refused. What was written past `start` is then taken back.
     #[must_use]
     pub(crate) fn end_meter(&mut self, start: usize) -> bool {
-        self.limit = Limit::None;
+        (self.limit, self.scratch_bytes) = (Limit::None, 0);
         let is_refused = std::mem::take(&mut self.discarded);
         if is_refused {
             self.take_back(start);
         }
         !is_refused
+    }
+
+    /// Asks the meter, if there is one, for memory that a read is about to use beside its reply. Small amounts add up
+    /// first. False if the reply is discarded instead.
+    pub(crate) fn admit_scratch(&mut self, bytes: usize) -> bool {
+        let Limit::Metered(meter, _) = &self.limit else { return true };
+        match bytes.saturating_add(std::mem::take(&mut self.scratch_bytes) as usize) {
+            bytes @ ..LONG_BYTES_MIN => self.scratch_bytes = bytes as u32,
+            bytes => self.discarded = self.discarded || !meter.add(bytes),
+        }
+        !self.discarded
     }
 
     pub(crate) fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
@@ -436,6 +449,20 @@ impl Reply {
     /// `count` elements follow.
     pub fn array(&mut self, count: usize) {
         self.number(b'*', count as i64);
+    }
+
+    /// Makes an array of the `count` elements that were written from `start` on.
+    pub(crate) fn array_since(&mut self, start: usize, count: usize) {
+        self.insert(start, number_line(b'*', count as i64, &mut [0; _]));
+    }
+
+    /// Puts encoded bytes between two elements, without a second buffer.
+    pub(crate) fn insert(&mut self, at: usize, bytes: &[u8]) {
+        if self.make_room(bytes.len()) {
+            self.buffer.put_slice(bytes);
+            self.buffer[at..].rotate_right(bytes.len());
+            self.large.iter_mut().rev().take_while(|large| large.at > at).for_each(|large| large.at += bytes.len());
+        }
     }
 
     /// `count` pairs follow; in RESP2 an array of twice as many elements.

@@ -45,4 +45,6 @@ pub(crate) use modules::{is_series_payload, payload_level};
 pub use output::Output;
 pub use read::{Element, read_value};
 pub use trailer::{check_trailer, stated_version, with_trailer};
+pub(crate) use write::append_value;
+#[cfg(test)]
 pub use write::write_value;

@@ -39,8 +39,10 @@ pub use node_command::{
 };
 pub(crate) use peak::{Growth, Peak, PeakFn, SLACK_BYTES, UNBOUNDED};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
+pub(crate) use read_view::EDIT_COPY_BYTES;
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
+pub(crate) use replies::{check_scratch, push_scratch};
 pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of};
 pub(crate) use row::RunApplier;
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};

@@ -17,6 +17,9 @@ use crate::keyspace::{
 };
 use crate::protocol::Reply;
 
+/// What one change to a clone of a collection may copy.
+pub(crate) const EDIT_COPY_BYTES: usize = 4 << 10;
+
 pub type ViewFn = fn(Argv<'_>, &mut Db<'_>, &mut Reply) -> Result<(), WireError>;
 
 /// What became of a read.
@@ -38,6 +41,8 @@ pub struct Db<'a> {
     source: Source<'a>,
     time: Time,
     met_due_key: bool,
+    /// A collection was wanted without its due elements.
+    has_thinned: bool,
     job: Option<Job>,
     wait: Option<Box<Wait>>,
     /// The collections that were found, and the work announced on them.
@@ -63,7 +68,8 @@ impl<'a> Db<'a> {
     }
 
     fn of(source: Source<'a>, time: Time) -> Self {
-        Self { source, time, met_due_key: false, job: None, wait: None, found: SmallVec::new(), work_bytes: 0 }
+        let found = SmallVec::new();
+        Self { source, time, met_due_key: false, has_thinned: false, job: None, wait: None, found, work_bytes: 0 }
     }
 
     /// Runs a read command's function.
@@ -127,6 +133,7 @@ impl<'a> Db<'a> {
     /// Some element stays, or the key would not have been found.
     fn without_due(&mut self, mut collection: Collection) -> Result<Collection, WireError> {
         if let due_count @ 1.. = collection.due_count(self.time.stamp) {
+            self.has_thinned = true;
             self.work(due_count.saturating_mul(FIELD_REMOVAL_BYTES))?;
             collection.remove_due(self.time.stamp);
         }
@@ -211,7 +218,14 @@ impl<'a> Db<'a> {
         let (bucket, words) = (Entry::detach(&self.found), args.to_owned_words());
         let mut time = self.time;
         time.marking.untouched = true;
+        // The second run removes the due elements from its clones.
+        let copied = |found: Collection| found.memory_bytes().min(found.due_count(time.stamp) * EDIT_COPY_BYTES);
+        let thinned = self.found.iter().filter(|_| self.has_thinned);
+        let copied_bytes = thinned.filter_map(|entry| entry.collection()).map(copied).sum();
         Job::new(move |reply| {
+            if !reply.admit_scratch(copied_bytes) {
+                return;
+            }
             match Db::of(Source::Detached(&bucket), time).answer(function, Argv::of_words(words.args()), reply) {
                 ReadOutcome::Done => (),
                 ReadOutcome::Compute(job) => job.run(reply),

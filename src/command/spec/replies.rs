@@ -23,6 +23,22 @@ pub fn check_reply_size(reply: &Reply, more: usize) -> Result<(), WireError> {
     if reply.total_len().saturating_add(more) > REPLY_BYTES_MAX { Err(WireError::ReplyTooLarge) } else { Ok(()) }
 }
 
+/// An error if the node has no memory for `bytes` of scratch. § A read calls this before it allocates in proportion to
+/// a value. A write has declared its peak instead, and passes [`Reply::discard`], which admits everything.
+pub(crate) fn check_scratch(reply: &mut Reply, bytes: usize) -> Result<(), WireError> {
+    if reply.admit_scratch(bytes) { Ok(()) } else { Err(WireError::NoMemoryLeft) }
+}
+
+/// Appends to a list of unknown length, with [`check_scratch`] each time that it doubles.
+#[inline]
+pub(crate) fn push_scratch<T>(list: &mut Vec<T>, item: T, reply: &mut Reply) -> Result<(), WireError> {
+    if list.len() == list.capacity() {
+        check_scratch(reply, 2 * size_of_val(&list[..]))?;
+    }
+    list.push(item);
+    Ok(())
+}
+
 /// The whole value as a bulk string, or null.
 #[inline]
 pub fn reply_value(value: Option<&Value<'_>>, reply: &mut Reply) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::read_view::Db;
-use crate::command::spec::replies::check_reply_size;
+use crate::command::spec::replies::{check_reply_size, check_scratch};
 use crate::keyspace::Dice;
 use crate::protocol::{Protocol, Reply};
 
@@ -13,6 +13,8 @@ use crate::protocol::{Protocol, Reply};
 pub(super) const ELEMENT_WORK_BYTES: usize = 64;
 /// The length of an empty bulk string in a reply.
 const BULK_BYTES_MIN: usize = 6;
+/// What a shuffle takes for each moved position. At most about a quarter of them are moved at a time.
+const MOVED_BYTES: usize = 32;
 
 /// A request for random elements.
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +78,10 @@ impl Sample {
         let chosen = if may_repeat { wanted } else { wanted.min(len) };
         let word_count = chosen.saturating_mul(1 + usize::from(self.with_values));
         check_reply_size(reply, word_count.saturating_mul(BULK_BYTES_MIN))?;
+        if !may_repeat && chosen < len {
+            db.work(chosen * MOVED_BYTES)?;
+            check_scratch(reply, chosen.min(len / 4) * MOVED_BYTES)?;
+        }
         let has_pairs = self.with_values && reply.protocol() == Protocol::Resp3;
         reply.array(if has_pairs { chosen } else { word_count });
         let mut shuffle = Shuffle { len, moved: BTreeMap::new() };

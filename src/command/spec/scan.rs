@@ -6,6 +6,7 @@
 use crate::command::errors::{HashError, SortedSetError, WireError};
 use crate::command::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
 use crate::command::spec::read_view::Db;
+use crate::command::spec::replies::push_scratch;
 use crate::command::spec::sample::ELEMENT_WORK_BYTES;
 use crate::keyspace::{CollectionType, ValueType};
 use crate::protocol::Reply;
@@ -72,7 +73,7 @@ impl<'a> Scan<'a> {
             db.work(steps_max.saturating_add(ELEMENT_WORK_BYTES))?;
             steps = steps.saturating_add(GLOB_STEPS_PER_BYTE * (member.len() + 1));
             if self.pattern.map_or(Ok(true), |pattern| glob_matches(pattern, member, &mut steps))? {
-                selected.push(element);
+                push_scratch(&mut selected, element, reply)?;
             }
         }
         reply_start(next_cursor, selected.len() * (1 + usize::from(self.with_values)), reply);

@@ -24,7 +24,7 @@ impl RequestBatch {
             };
             let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
             let read = group.read_confirmed(*confirmation, |keyspace, time| {
-                within_room(&args, pass.shared, pass.reply, |reply| {
+                within_room(target.row, &args, pass.shared, pass.reply, |reply| {
                     read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
                 })
             });

@@ -1,6 +1,6 @@
 //! Reads and writes whose replies are large copies, and so need room (`server/state/budget/`).
 
-use crate::command::{self, WireError};
+use crate::command::{self, Row, WireError};
 use crate::ledger::{ASKED_BYTES_MIN, Grant};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
@@ -9,13 +9,19 @@ use crate::server::state::Shared;
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
-/// A read with fewer words is a job if its reply copies much. MGET and its kind are not.
+/// A read with fewer words is a job if its reply copies much. MGET and its kind are not, nor SORT_RO with patterns.
 const METERED_WORDS_MIN: usize = 256;
 
 /// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
 #[inline]
-pub fn within_room<T>(args: &Args<'_>, shared: &Shared, reply: &mut Reply, run: impl FnOnce(&mut Reply) -> T) -> T {
-    let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN);
+pub fn within_room<T>(
+    row: &Row,
+    args: &Args<'_>,
+    shared: &Shared,
+    reply: &mut Reply,
+    run: impl FnOnce(&mut Reply) -> T,
+) -> T {
+    let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN || row.check_reach.is_some());
     if is_metered {
         reply.set_meter(shared.clients.budget.room.replies.clone());
     }

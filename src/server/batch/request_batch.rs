@@ -286,7 +286,7 @@ impl RequestBatch {
                         KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
                     let (group, lease) = (&handles[load_index], &mut leases[load_index]);
                     let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
-                    let outcome = within_room(&args, pass.shared, pass.reply, run);
+                    let outcome = within_room(target.row, &args, pass.shared, pass.reply, run);
                     chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
                     match outcome {
                         KeyedOutcome::Answered => (),

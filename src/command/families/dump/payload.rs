@@ -6,7 +6,9 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::families::time_series::unlink_unreachable;
 use crate::command::parse::{Argv, integer_argument};
-use crate::command::spec::{Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, commands, reply_or_error};
+use crate::command::spec::{
+    Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, check_scratch, commands, reply_or_error,
+};
 use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::count_min::CountMinSketch;
 use crate::keyspace::types::cuckoo::CuckooFilter;
@@ -14,7 +16,7 @@ use crate::keyspace::types::list::List;
 use crate::keyspace::types::vector_set::VectorSet;
 use crate::keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
-use crate::rdb::{self, DumpError, Footprint, Input, Version, check_trailer, stated_version, with_trailer};
+use crate::rdb::{self, DumpError, Footprint, Input, Output, Version, check_trailer, stated_version, with_trailer};
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) read(dump);
@@ -32,6 +34,10 @@ const RESTORE_WORK_PER_BYTE: usize = 64;
 const LINKING_WORK_PER_BYTE: usize = 1024;
 /// The same for a byte of a time series, in memory or in a payload.
 const SERIES_WORK_PER_BYTE: usize = 1024;
+/// What a vector's links take, in the graph and in the payload, for each of the set's `M`.
+const LINK_BYTES: usize = 32;
+/// Room for a payload's trailer, and for the lengths that pass its limit.
+const SPARE_BYTES: usize = 256;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
 /// A longer payload is walked only off the worker.
@@ -61,16 +67,18 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
     } else {
         db.collection(key)?.map(AnyValue::Collection)
     };
-    match entry.zip(value) {
-        None => reply.null(),
-        Some((entry, value)) => db.compute(dumped_bytes(entry).saturating_mul(DUMP_WORK_PER_BYTE), reply, |reply| {
-            reply_or_error(reply, |reply| {
-                let payload = seal(value)?;
-                reply.bulk_pieces(payload.len(), [payload.into()]);
-                Ok(())
-            });
-        }),
-    }
+    let Some((entry, value)) = entry.zip(value) else {
+        reply.null();
+        return Ok(());
+    };
+    let (likely_bytes, work_bytes) = dumped_bytes(entry);
+    db.compute(work_bytes.saturating_mul(DUMP_WORK_PER_BYTE), reply, move |reply| {
+        reply_or_error(reply, |reply| {
+            let payload = seal(&value, likely_bytes, reply)?;
+            reply.bulk_pieces(payload.len(), [payload.into()]);
+            Ok(())
+        });
+    });
     Ok(())
 }
 
@@ -163,29 +171,42 @@ impl Options {
     }
 }
 
-/// The payload of a filter or sketch also holds the pages that are not stored.
-fn dumped_bytes(entry: Entry<'_>) -> usize {
+/// The likely size of the payload, and that of a plain value that takes as long to write. The payload of a filter or
+/// sketch also holds the pages that are not stored.
+fn dumped_bytes(entry: Entry<'_>) -> (usize, usize) {
     if let Some(set) = entry.collection().filter(|set| set.value_type() == ValueType::VectorSet).map(VectorSet::from) {
         // Its payload also holds a graph, which has to be made, and the matrix of its projection.
-        return entry.memory_bytes() * set.len().min(LINKING_WORK_PER_BYTE)
-            + set.settings().weight_count() * size_of::<f32>();
+        let (bytes, matrix_bytes) = (entry.memory_bytes(), set.settings().weight_count() * size_of::<f32>());
+        let graph_bytes = set.len() * set.settings().m.min(set.len()) * LINK_BYTES;
+        return (bytes + graph_bytes + matrix_bytes, bytes * set.len().min(LINKING_WORK_PER_BYTE) + matrix_bytes);
     }
-    match entry.collection() {
+    let bytes = match entry.collection() {
         Some(value) if value.value_type() == ValueType::Bloom => BloomFilter::from(value).bitmap_bytes(),
         Some(value) if value.value_type() == ValueType::Cuckoo => CuckooFilter::from(value).header().table_bytes(),
         Some(value) if value.value_type() == ValueType::CountMin => {
             CountMinSketch::from(value).dimensions().counter_bytes()
         }
         Some(value) if value.value_type() == ValueType::TimeSeries => {
-            entry.memory_bytes().saturating_mul(SERIES_WORK_PER_BYTE / DUMP_WORK_PER_BYTE)
+            return (entry.memory_bytes(), entry.memory_bytes() * (SERIES_WORK_PER_BYTE / DUMP_WORK_PER_BYTE));
         }
         Some(_) | None => entry.memory_bytes(),
-    }
+    };
+    (bytes, bytes)
 }
 
-fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
-    let (body, version) = rdb::write_value(value, REPLY_BYTES_MAX).ok_or(WireError::ReplyTooLarge)?;
-    Ok(with_trailer(body, version))
+/// The buffer is granted before it is filled, so a payload that outgrows it is begun again in a larger one.
+fn seal(value: &AnyValue, likely_bytes: usize, reply: &mut Reply) -> Result<Vec<u8>, WireError> {
+    let mut bytes_max = (likely_bytes + likely_bytes / 8 + SPARE_BYTES).min(REPLY_BYTES_MAX);
+    loop {
+        check_scratch(reply, bytes_max)?;
+        let mut output = Output::new(bytes_max);
+        output.bytes.reserve(bytes_max + SPARE_BYTES);
+        match rdb::append_value(None, value.clone(), &mut output) {
+            Some(()) => return Ok(with_trailer(output.bytes, output.version)),
+            None if bytes_max == REPLY_BYTES_MAX => return Err(WireError::ReplyTooLarge),
+            None => bytes_max = (2 * bytes_max).min(REPLY_BYTES_MAX),
+        }
+    }
 }
 
 /// The payload's value, without the hash fields that are due at `due_at`.

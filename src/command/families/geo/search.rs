@@ -10,7 +10,7 @@ use crate::command::families::geo::polygon::Polygon;
 use crate::command::families::geo::query::{Center, Form, Order, Query, destination_index};
 use crate::command::families::zset::{selection_peak, store_members};
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, KeyFind, Peak, Sizing, commands};
+use crate::command::spec::{Db, DbMut, KeyFind, Peak, Sizing, check_scratch, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::{Args, Reply};
@@ -98,7 +98,7 @@ fn read(mut args: Argv<'_>, form: Form, db: &mut Db<'_>, reply: &mut Reply) -> R
     };
     let search = Search::new(&query, &zset)?;
     db.work(search.work_bytes())?;
-    let places = search.places();
+    let places = search.places(reply)?;
     db.work(places.iter().map(|place| place.member.len()).sum())?;
     reply_places(&places, &query, reply);
     Ok(())
@@ -116,7 +116,8 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
         return Ok(());
     }
     let search = zset.as_ref().map(|zset| Search::new(&query, zset)).transpose()?;
-    let places = search.map(|search| db.compute(search.work_bytes(), || search.places())).unwrap_or_default();
+    let places = search.map(|search| db.compute(search.work_bytes(), || search.places(&mut Reply::discard())));
+    let places = places.transpose()?.unwrap_or_default();
     let work_bytes = places.iter().map(|place| DISTANCE_WORK_BYTES + place.member.len()).sum();
     let score =
         |place: &Place<'_>| if query.stores_distance { place.meters / query.unit().meters } else { place.score };
@@ -172,7 +173,13 @@ fn write_peak(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option
         first_key.or(query.destination).map(|key| selection_peak((key, source), &candidates, count_max, sizing));
     // The list of places may have doubled, and sorting it takes a second list.
     let place_bytes = 3 * size_of::<Place<'_>>() as u64;
-    Some(stored.unwrap_or_default().and_working((candidate_count as u64 + pending.added.len) * place_bytes))
+    let listed_count = (candidate_count as u64 + pending.added.len).min(listed_count_max(count_max) as u64);
+    Some(stored.unwrap_or_default().and_working(listed_count * place_bytes))
+}
+
+/// A search for the best `count` places drops the others whenever it has this many.
+fn listed_count_max(count: usize) -> usize {
+    count.saturating_mul(2).max(1024)
 }
 
 fn reply_places(places: &[Place<'_>], query: &Query<'_>, reply: &mut Reply) {
@@ -214,13 +221,28 @@ impl<'a> Search<'a> {
         self.candidate_count() * DISTANCE_WORK_BYTES + self.edge_test_count() * EDGE_WORK_BYTES
     }
 
-    fn places(&self) -> Vec<Place<'a>> {
+    fn places(&self, reply: &mut Reply) -> Result<Vec<Place<'a>>, WireError> {
         let (area, count) = (self.query.area(), self.query.count.unwrap_or(usize::MAX));
         let candidates = self.candidates.iter().flat_map(|ranks| self.zset.range(ranks.clone()));
         let inside = candidates.filter_map(|(member, score)| {
             Some(Place { member, score, meters: area.as_ref()?.meters_to(Point::of_score(score))? })
         });
-        let mut places: Vec<_> = inside.take(if self.query.takes_any { count } else { usize::MAX }).collect();
+        let mut places = Vec::new();
+        for place in inside.take(if self.query.takes_any { count } else { usize::MAX }) {
+            if places.len() == listed_count_max(count) {
+                self.keep_best(&mut places, count);
+            }
+            if places.len() == places.capacity() {
+                // The list doubles, and sorting a long list takes half as much again.
+                check_scratch(reply, 3 * size_of_val(&places[..]))?;
+            }
+            places.push(place);
+        }
+        self.keep_best(&mut places, count);
+        Ok(places)
+    }
+
+    fn keep_best(&self, places: &mut Vec<Place<'_>>, count: usize) {
         // § The sort is stable, so every replica keeps the same places among those at one distance.
         match self.query.order {
             Some(Order::NearestFirst) => places.sort_by(|left, right| left.meters.total_cmp(&right.meters)),
@@ -228,7 +250,6 @@ impl<'a> Search<'a> {
             None => (),
         }
         places.truncate(count);
-        places
     }
 }
 

@@ -89,6 +89,9 @@ impl<'a> Search<'a, '_> {
             if found.len() == MATCH_COUNT_MAX {
                 return Err(JsonError::PathLimit(MATCH_COUNT_MAX, "matches"));
             }
+            if found.len() == found.capacity() {
+                work.check_scratch(found.len() * (2 * size_of::<Match<'_>>() + size_of_val(&parent.location[..])))?;
+            }
             found.push(parent.child(index, node));
             work.list(VISIT_BYTES * (2 + parent.location.len()))
         };

@@ -91,6 +91,16 @@ impl Work {
         if self.listed_bytes <= self.listed_bytes_max { self.spend(bytes) } else { Err(JsonError::TooMuchWork) }
     }
 
+    /// Before a list of matches doubles: an error if a long read has no memory for that.
+    pub(super) fn check_scratch(&self, bytes: usize) -> Result<(), JsonError> {
+        let meter = self.reply_room.as_ref().and_then(|room| room.meter.as_ref());
+        if bytes <= LOCKED_BYTES_MAX || meter.is_none_or(|meter| meter.add(bytes)) {
+            Ok(())
+        } else {
+            Err(JsonError::NoMemory)
+        }
+    }
+
     /// Before a long read builds a text: counts it under `maxmemory-clients`, and returns its length. `measure` gets
     /// the work that is left, and returns `None` if the text is longer. A short read builds without measuring.
     ///

@@ -7,7 +7,7 @@ use crate::command::errors::WireError;
 use crate::command::families::set::read::reply_members;
 use crate::command::families::zset::{SetOperation, measure_operation};
 use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
+use crate::command::spec::{Db, DbMut, EDIT_COPY_BYTES, Peak, Size, Sizing, check_scratch, commands};
 use crate::keyspace::types::set::{Member, Set};
 use crate::keyspace::{Collection, Event};
 use crate::protocol::Reply;
@@ -71,13 +71,13 @@ fn sdiffstore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 fn answer(operation: Operation, keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let operands = Operands::fetch(operation, keys, |key| db.get(key))?;
     db.work(operands.as_ref().map_or(0, Operands::work_bytes))?;
-    reply_members(operands.map(Operands::combine).as_ref(), db, reply)
+    reply_members(operands.map(|operands| operands.combine(reply)).transpose()?.as_ref(), db, reply)
 }
 
 fn store(operation: Operation, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let destination = args.word()?;
     let result = match Operands::fetch(operation, args, |key| db.get(key))? {
-        Some(operands) => db.compute(operands.work_bytes(), || operands.combine()),
+        Some(operands) => db.compute(operands.work_bytes(), || operands.combine(&mut Reply::discard()))?,
         None => db.empty(),
     };
     if operation != Operation::Intersection {
@@ -175,21 +175,28 @@ impl Operands {
     }
 
     /// The result, in the smallest encoding that holds it.
-    fn combine(self) -> Set {
+    fn combine(self, reply: &mut Reply) -> Result<Set, WireError> {
+        if self.edits_base() {
+            let copied_bytes = self.others.iter().map(Set::len).sum::<usize>().saturating_mul(EDIT_COPY_BYTES);
+            check_scratch(reply, copied_bytes.min(Collection::from(self.base.clone()).memory_bytes()))?;
+        }
+        let fits = |member: &Member<'_>| reply.admit_scratch(member.len() + MEMBER_BYTES as usize);
         let mut result = if self.edits_base() { self.base.clone() } else { self.base.emptied() };
         let of_others = self.others.iter().flat_map(Set::iter);
         match self.operation {
-            Operation::Intersection => result.extend(self.intersection()),
-            Operation::Union => result.extend(of_others),
+            Operation::Intersection => result.extend(self.intersection().take_while(fits)),
+            Operation::Union => result.extend(of_others.take_while(fits)),
             Operation::Difference if self.edits_base() => of_others.for_each(|member| _ = result.remove(&member)),
             Operation::Difference => {
-                result.extend(self.base.iter().filter(|member| !self.others.iter().any(|set| set.contains(member))));
+                let kept = self.base.iter().filter(|member| !self.others.iter().any(|set| set.contains(member)));
+                result.extend(kept.take_while(fits));
             }
         }
         if self.edits_base() {
             result.shrink();
         }
-        result
+        // A refusal above has left the result incomplete.
+        check_scratch(reply, 0).map(|()| result)
     }
 }
 

@@ -55,6 +55,15 @@ impl Unsorted {
         self.elements.work_bytes() + self.weights.as_ref().map_or(0, Texts::work_bytes)
     }
 
+    /// The memory that [`Self::sort`] takes, if the elements that LIMIT keeps are of the average size.
+    pub fn scratch_bytes(&self) -> usize {
+        let Some(order) = self.order else { return 0 };
+        let (len, kept) = (self.elements.len(), order.kept(self.elements.len()).len());
+        // Only the list of scores grows by doubling.
+        let item_bytes = if order.is_alpha { size_of::<[&[u8]; 2]>() } else { 3 * size_of::<(f64, &[u8])>() };
+        len * item_bytes + Texts::peak_bytes(kept, kept * self.elements.byte_count().div_ceil(len.max(1)))
+    }
+
     pub fn sort(self) -> Result<Texts, WireError> {
         let Some(order) = self.order else { return Ok(self.elements) };
         let weights = self.weights.as_ref().unwrap_or(&self.elements);

@@ -92,12 +92,14 @@ impl<V: View> Lookup<'_, V> {
         let string = self.view.string(&self.key).map(Value::into_shared);
         let Some(string) = string else { return self.push(None) };
         count(&mut self.bytes, VALUE_OVERHEAD_BYTES + string.len())?;
+        self.view.admit(|| self.values.growth_bytes(string.len()))?;
         self.view.compute(string.len(), || self.values.push(string.slices(0..string.len())))
     }
 
     fn push(&mut self, value: Option<&[u8]>) -> Result<(), WireError> {
         let bytes = VALUE_OVERHEAD_BYTES + value.map_or(0, <[u8]>::len);
         count(&mut self.bytes, bytes)?;
+        self.view.admit(|| self.values.growth_bytes(bytes - VALUE_OVERHEAD_BYTES))?;
         self.view.compute(bytes, || match value {
             Some(value) => self.values.push([value]),
             None => self.values.push_missing(),

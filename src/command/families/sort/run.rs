@@ -10,7 +10,7 @@ use crate::command::families::sort::request::{Request, Sorting, Store, check_pat
 use crate::command::families::sort::texts::Texts;
 use crate::command::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View};
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, KeyFind, check_reply_size, commands, reply_or_error};
+use crate::command::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands, reply_or_error};
 use crate::keyspace::types::list::{End, List};
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::zset::SortedSet;
@@ -67,11 +67,19 @@ fn sort_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wir
         db.work(source.copy_bytes(source.ranks(&request)).saturating_mul(1 + request.gets.len()))?;
         usize::MAX
     };
-    let mut view = BoundedRead { db, bytes_left };
+    let (ranks, mut bytes) = (source.ranks(&request), 0);
+    if source.copy_bytes(ranks.clone()) <= bytes_left {
+        source.visit(ranks.clone(), End::Left, |element| bytes += element.len());
+        check_scratch(reply, Texts::peak_bytes(ranks.len(), bytes))?;
+    }
+    let mut view = BoundedRead { db, reply, bytes_left };
     let unsorted = source.weigh(&request, &mut view)?;
     if request.gets.is_empty() {
         db.compute(unsorted.work_bytes(), reply, |reply| {
-            reply_or_error(reply, |reply| reply_with(&unsorted.sort()?, reply));
+            reply_or_error(reply, |reply| {
+                check_scratch(reply, unsorted.scratch_bytes())?;
+                reply_with(&unsorted.sort()?, reply)
+            });
         });
         return Ok(());
     }
@@ -81,6 +89,7 @@ fn sort_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wir
 
 /// Sorts, and replaces the elements by what GET asks for.
 fn finish(unsorted: Unsorted, request: &Request<'_>, view: &mut impl View) -> Result<Texts, WireError> {
+    view.admit(|| unsorted.scratch_bytes())?;
     let sorted = view.compute(unsorted.work_bytes(), || unsorted.sort())??;
     if request.gets.is_empty() { Ok(sorted) } else { look_up(&request.gets, &sorted, view) }
 }

@@ -4,6 +4,8 @@ use crate::protocol::Reply;
 
 /// Handling a text takes about as long as copying this many bytes, beside the text's own.
 const TEXT_WORK_BYTES: usize = 64;
+/// What a text takes beside its bytes.
+const END_BYTES: usize = size_of::<usize>() + size_of::<bool>();
 
 /// Each text may be missing, as the value of a key that does not exist is.
 #[derive(Debug, Default)]
@@ -43,6 +45,18 @@ impl Texts {
     pub fn push_missing(&mut self) {
         self.ends.push(self.bytes.len());
         self.is_present.push(false);
+    }
+
+    /// The memory that appending a text of `bytes` allocates.
+    pub fn growth_bytes(&self, bytes: usize) -> usize {
+        let (needed, capacity) = (self.bytes.len() + bytes, self.bytes.capacity());
+        let of_ends = if self.len() == self.ends.capacity() { 2 * self.len() * END_BYTES } else { 0 };
+        of_ends + if needed > capacity { needed.max(2 * capacity) } else { 0 }
+    }
+
+    /// The most memory that collecting `count` texts of `bytes` together takes, with the buffers that are outgrown.
+    pub fn peak_bytes(count: usize, bytes: usize) -> usize {
+        3 * (bytes + count * END_BYTES)
     }
 
     /// An estimate of the work of going through all texts once.

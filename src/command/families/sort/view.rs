@@ -2,9 +2,10 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::{SortError, WireError};
-use crate::command::spec::{Db, DbMut};
+use crate::command::spec::{Db, DbMut, check_scratch};
 use crate::keyspace::Value;
 use crate::keyspace::types::hash::Hash;
+use crate::protocol::Reply;
 
 /// § The most work of a SORT_RO whose patterns form keys. A read cannot release its locks between two lookups, and the
 /// group's writes wait for those locks.
@@ -21,11 +22,17 @@ pub trait View {
 
     /// Runs `work`, which takes about as long as copying `bytes` bytes.
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError>;
+
+    /// Asks for a read's scratch memory. A write has declared its peak.
+    fn admit(&mut self, _bytes: impl FnOnce() -> usize) -> Result<(), WireError> {
+        Ok(())
+    }
 }
 
 /// A read that fails once it has worked too long.
 pub struct BoundedRead<'d, 'a> {
     pub db: &'d mut Db<'a>,
+    pub reply: &'d mut Reply,
     pub bytes_left: usize,
 }
 
@@ -63,5 +70,9 @@ impl View for BoundedRead<'_, '_> {
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(SortError::TooLongForARead)?;
         Ok(work())
+    }
+
+    fn admit(&mut self, bytes: impl FnOnce() -> usize) -> Result<(), WireError> {
+        check_scratch(self.reply, bytes())
     }
 }

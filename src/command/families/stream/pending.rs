@@ -45,24 +45,12 @@ fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
     let stream = db.get::<Stream>(key)?.ok_or_else(|| no_key_or_group(key, name))?;
     let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?;
     let Some(selection) = selection else { return summarize(&stream, &group, db, reply) };
-    let selected = match selection.consumer.map(|name| stream.consumer(&group, name)) {
-        None => selection.among(stream.pending_from(&group, selection.start), &group, db)?,
-        Some(Some(consumer)) => {
-            selection.among(stream.owned_from(&group, consumer.number, selection.start), &group, db)?
-        }
-        Some(None) => Vec::new(),
-    };
-    reply.array(selected.len());
-    for pending in selected {
-        let owner = stream.consumer_name(pending.owner);
-        announce_item(owner.len(), db, reply)?;
-        reply.array(4);
-        reply_id(pending.id, reply);
-        reply.bulk(owner);
-        reply.integer(if pending.owner == group.nobody() { -1 } else { pending.idle_ms(db.time().clock).max(0) });
-        reply.integer(pending.deliveries);
+    let (start, of) = (selection.start, (&stream, &group));
+    match selection.consumer.map(|name| stream.consumer(&group, name)) {
+        None => selection.reply(stream.pending_from(&group, start), of, db, reply),
+        Some(Some(consumer)) => selection.reply(stream.owned_from(&group, consumer.number, start), of, db, reply),
+        Some(None) => selection.reply(std::iter::empty(), of, db, reply),
     }
-    Ok(())
 }
 
 /// § From feature level 3 on, a count stays at its maximum, which XNACK FATAL sets. Release 0.2 lets it wrap.
@@ -90,14 +78,15 @@ fn summarize(stream: &Stream, group: &ConsumerGroup, db: &mut Db<'_>, reply: &mu
     }
     db.work(stream.consumers(group).len() * ITEM_WORK_BYTES)?;
     let counts = stream.consumers(group).map(|(name, one)| (name, stream.owned_ids(one.number, StreamId::ZERO).len()));
-    let owners: Vec<(&[u8], usize)> = counts.filter(|(_, count)| *count > 0).collect();
-    reply.array(owners.len());
-    for (name, count) in owners {
+    let (start, mut owner_count) = (reply.len(), 0);
+    for (name, count) in counts.filter(|(_, count)| *count > 0) {
         announce_item(name.len(), db, reply)?;
         reply.array(2);
         reply.bulk(name);
         reply.bulk(IntegerText::new(count as i64).as_bytes());
+        owner_count += 1;
     }
+    reply.array_since(start, owner_count);
     Ok(())
 }
 
@@ -116,22 +105,32 @@ impl<'a> Selection<'a> {
         Ok(Self { idle_ms_min, start: parse_start(start)?, end: parse_end(end)?, count, consumer: args.next() })
     }
 
-    fn among(
+    fn reply(
         &self,
         candidates: impl Iterator<Item = Pending>,
-        group: &ConsumerGroup,
+        (stream, group): (&Stream, &ConsumerGroup),
         db: &mut Db<'_>,
-    ) -> Result<Vec<Pending>, WireError> {
-        let mut selected = Vec::new();
+        reply: &mut Reply,
+    ) -> Result<(), WireError> {
+        let (start, mut count) = (reply.len(), 0);
         for pending in candidates {
-            if pending.id > self.end || selected.len() == self.count {
+            if pending.id > self.end || count == self.count {
                 break;
             }
             db.work(ITEM_WORK_BYTES)?;
-            if pending.owner == group.nobody() || pending.idle_ms(db.time().clock).max(0) >= self.idle_ms_min {
-                selected.push(pending);
+            let idle_ms = (pending.owner != group.nobody()).then(|| pending.idle_ms(db.time().clock).max(0));
+            if idle_ms.is_none_or(|idle_ms| idle_ms >= self.idle_ms_min) {
+                let owner = stream.consumer_name(pending.owner);
+                announce_item(owner.len(), db, reply)?;
+                reply.array(4);
+                reply_id(pending.id, reply);
+                reply.bulk(owner);
+                reply.integer(idle_ms.unwrap_or(-1));
+                reply.integer(pending.deliveries);
+                count += 1;
             }
         }
-        Ok(selected)
+        reply.array_since(start, count);
+        Ok(())
     }
 }

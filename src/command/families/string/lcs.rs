@@ -29,7 +29,11 @@ fn lcs(mut args: Argv<'_>, db: &mut Db<'_>, _reply: &mut Reply) -> Result<(), Wi
     if cells.saturating_mul(size_of::<u32>() as u64) > STRING_BYTES_MAX {
         return Err(WireError::LcsTooLarge);
     }
-    db.defer(move |reply| answer(&a.to_bytes(), &b.to_bytes(), show, reply));
+    db.defer(move |reply| {
+        if reply.admit_scratch(cells as usize * size_of::<u32>() + a.len() + b.len()) {
+            answer(&a.to_bytes(), &b.to_bytes(), show, reply);
+        }
+    });
     Ok(())
 }
 

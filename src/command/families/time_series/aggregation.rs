@@ -5,7 +5,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::query::{Aggregators, Rows, Selection};
+use super::query::{Admit, Aggregators, Rows, Selection};
 use crate::command::errors::WireError;
 use crate::keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, Tally};
 
@@ -34,7 +34,7 @@ struct Neighbours {
 }
 
 impl Aggregation {
-    pub fn run(&self, selection: Selection<'_>, buckets: Buckets) -> Result<Rows, WireError> {
+    pub fn run(&self, selection: Selection<'_>, buckets: Buckets, admit: Admit<'_>) -> Result<Rows, WireError> {
         let (query, mut rows) = (selection.query, Rows { width: self.aggregators.len(), ..Rows::default() });
         let outside = if self.has_twa() { Neighbours::of(selection) } else { Neighbours::default() };
         let (from_ms, to_ms) = (*query.times.start(), *query.times.end());
@@ -71,7 +71,7 @@ impl Aggregation {
             if self.has_empty_buckets || tallies.iter().any(|tally| tally.count > 0) {
                 let value_of =
                     |(tally, aggregator): (&Tally, &Aggregator)| result(*tally, *aggregator, &covered, after);
-                rows.push(self.time_of(bucket.start), tallies.iter().zip(&self.aggregators).map(value_of))?;
+                rows.push(self.time_of(bucket.start), tallies.iter().zip(&self.aggregators).map(value_of), admit)?;
             }
             next_ms = bucket.end;
         }

@@ -9,6 +9,7 @@ use super::options::{double, integer, parse_time, parse_times};
 use super::replies::reply_value;
 use crate::command::errors::{TimeSeriesError, WireError};
 use crate::command::parse::Argv;
+use crate::command::spec::LOCKED_BYTES_MAX;
 use crate::keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, TimeSeries};
 use crate::protocol::Reply;
 
@@ -20,6 +21,9 @@ const AGGREGATOR_COUNT_MAX: usize = 16;
 const FILTER_TIMES_MAX: usize = 65_536;
 /// Writing a value into a reply takes about as long as copying this many bytes.
 const VALUE_WORK_BYTES: usize = 128;
+
+/// Says whether long rows may double to so many bytes.
+pub(super) type Admit<'a> = &'a mut dyn FnMut(usize) -> bool;
 
 pub(super) type Aggregators = SmallVec<[Aggregator; AGGREGATOR_COUNT_MAX]>;
 
@@ -149,7 +153,7 @@ impl RangeQuery {
     }
 
     /// `latest` is the open bucket of the rule that feeds the series. It counts if the query has LATEST.
-    pub(crate) fn run(&self, series: &TimeSeries, latest: Option<Sample>) -> Result<Rows, WireError> {
+    pub(crate) fn run(&self, series: &TimeSeries, latest: Option<Sample>, admit: Admit<'_>) -> Result<Rows, WireError> {
         let is_newest = |latest: &Sample| series.last().is_none_or(|last| last.time_ms < latest.time_ms);
         let selection = Selection { query: self, series, latest: latest.filter(|_| self.is_latest).filter(is_newest) };
         if let Some(aggregation) = &self.aggregation {
@@ -158,11 +162,11 @@ impl RangeQuery {
                 Alignment::End => *self.times.end(),
                 Alignment::At(time_ms) => time_ms,
             };
-            return aggregation.run(selection, Buckets { duration_ms: aggregation.duration_ms, alignment_ms });
+            return aggregation.run(selection, Buckets { duration_ms: aggregation.duration_ms, alignment_ms }, admit);
         }
         let mut rows = Rows { width: 1, ..Rows::default() };
         for sample in selection.samples(self.times.clone(), self.direction).take(self.count.unwrap_or(usize::MAX)) {
-            rows.push(sample.time_ms, [sample.value])?;
+            rows.push(sample.time_ms, [sample.value], admit)?;
         }
         Ok(rows)
     }
@@ -224,8 +228,17 @@ impl Rows {
         if value_count > ROW_VALUES_MAX { Err(limit) } else { Ok(()) }
     }
 
-    pub(super) fn push(&mut self, time_ms: u64, values: impl IntoIterator<Item = f64>) -> Result<(), TimeSeriesError> {
+    pub(super) fn push(
+        &mut self,
+        time_ms: u64,
+        values: impl IntoIterator<Item = f64>,
+        admit: Admit<'_>,
+    ) -> Result<(), WireError> {
         Self::check_size(self.values.len() + self.width)?;
+        let bytes = size_of_val(&self.times_ms[..]) + size_of_val(&self.values[..]);
+        if self.times_ms.len() == self.times_ms.capacity() && bytes > LOCKED_BYTES_MAX && !admit(2 * bytes) {
+            return Err(WireError::NoMemoryLeft);
+        }
         self.times_ms.push(time_ms);
         self.values.extend(values);
         Ok(())

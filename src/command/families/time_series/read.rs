@@ -55,9 +55,11 @@ fn range(mut args: Argv<'_>, direction: Direction, db: &mut Db<'_>, reply: &mut 
     }
     query.check()?;
     let latest = if query.is_latest { latest(db, key, &series) } else { None };
-    db.compute(query.work_bytes(&series), reply, move |reply| match query.run(&series, latest) {
-        Ok(rows) => rows.reply(reply),
-        Err(error) => error.reply(reply),
+    db.compute(query.work_bytes(&series), reply, move |reply| {
+        match query.run(&series, latest, &mut |bytes| reply.admit_scratch(bytes)) {
+            Ok(rows) => rows.reply(reply),
+            Err(error) => error.reply(reply),
+        }
     });
     Ok(())
 }

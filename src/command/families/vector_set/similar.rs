@@ -7,7 +7,7 @@ use super::nearest::{Hit, Query};
 use super::read::reply_attributes;
 use crate::command::errors::{VectorSetError, WireError};
 use crate::command::parse::{Argv, parse_double};
-use crate::command::spec::{Db, commands, reply_element};
+use crate::command::spec::{Db, check_scratch, commands, reply_element};
 use crate::keyspace::types::vector_set::{StoredVector, VectorSet};
 use crate::protocol::{Protocol, Reply};
 
@@ -50,6 +50,8 @@ fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
         db.work(bytes.ok_or(VectorSetError::FilterWork)?)?;
     }
     let query = Query { vector: StoredVector(&vector), count, distance_max, filter: options.filter.as_ref() };
+    // The heap of the best hits may have doubled, and a walk of the graph keeps one more.
+    check_scratch(reply, count.max(options.effort).min(set.len()) * 4 * size_of::<Hit>())?;
     let hits = if options.is_exact { query.scan(&set) } else { search(key, &set, query, options.effort, db) };
     let extra_count = usize::from(with_scores) + usize::from(with_attributes);
     let is_map = extra_count > 0 && reply.protocol() == Protocol::Resp3;

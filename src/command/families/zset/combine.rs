@@ -125,7 +125,7 @@ fn read(
     let inputs = Inputs::new(operation, &sources, keys, &options.weights);
     db.work(inputs.work_bytes())?;
     let layout = if options.with_scores { Layout::with_scores(reply) } else { Layout::Members };
-    layout.reply(inputs.combine(options.aggregate).iter().map(|(member, score)| (&**member, *score)), db, reply)
+    layout.reply(inputs.combine(options.aggregate, reply)?.iter().map(|(member, score)| (&**member, *score)), db, reply)
 }
 
 fn store(
@@ -142,7 +142,7 @@ fn store(
         db.require_level(3)?;
     }
     let inputs = Inputs::new(operation, &sources, keys, &options.weights);
-    let members = db.compute(inputs.work_bytes(), || inputs.combine(options.aggregate));
+    let members = db.compute(inputs.work_bytes(), || inputs.combine(options.aggregate, &mut Reply::discard()))?;
     let scored = members.iter().map(|(member, score)| (&**member, *score));
     let event = match operation {
         Operation::Intersection => Event::Zinterstore,

@@ -6,9 +6,11 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
 use crate::command::errors::WireError;
+use crate::command::spec::{check_scratch, push_scratch};
 use crate::keyspace::types::set::{self, Set};
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{Collection, ValueType};
+use crate::protocol::Reply;
 
 /// Looking a member up in another input, or sorting it into the result, takes about as long as copying this many bytes.
 const LOOKUP_WORK_BYTES: usize = 512;
@@ -124,17 +126,19 @@ impl<'a> Inputs<'a> {
     }
 
     /// The result in the order of a sorted set.
-    pub fn combine(&self, aggregate: Aggregate) -> Vec<(Member<'a>, f64)> {
-        let mut members: Vec<_> = match self.operation {
-            Operation::Union => self.union(aggregate).collect(),
-            Operation::Intersection => self.intersection(aggregate).collect(),
-            Operation::Difference => self.difference().collect(),
-        };
+    pub fn combine(&self, aggregate: Aggregate, reply: &mut Reply) -> Result<Vec<(Member<'a>, f64)>, WireError> {
+        let mut members = Vec::new();
+        let push = |member| push_scratch(&mut members, member, reply);
+        match self.operation {
+            Operation::Union => members = self.union(aggregate, reply)?,
+            Operation::Intersection => self.intersection(aggregate).try_for_each(push)?,
+            Operation::Difference => self.difference().try_for_each(push)?,
+        }
         // § The members are distinct, so the order in which they were found leaves no trace.
         members.sort_unstable_by(|(left, left_score), (right, right_score)| {
             left_score.partial_cmp(right_score).unwrap_or(Ordering::Equal).then_with(|| left[..].cmp(&right[..]))
         });
-        members
+        Ok(members)
     }
 
     pub fn intersection(&self, aggregate: Aggregate) -> impl Iterator<Item = (Member<'a>, f64)> {
@@ -148,15 +152,23 @@ impl<'a> Inputs<'a> {
         })
     }
 
-    fn union(&self, aggregate: Aggregate) -> impl Iterator<Item = (Member<'a>, f64)> {
-        let mut totals = HashMap::with_capacity(self.weighted.last().map_or(0, |(largest, _)| largest.len()));
+    fn union(&self, aggregate: Aggregate, reply: &mut Reply) -> Result<Vec<(Member<'a>, f64)>, WireError> {
+        let member_bytes = size_of::<(Member<'_>, f64)>();
+        let table_bytes = |count: usize| (count * 8 / 7).next_power_of_two() * (member_bytes + 1);
+        let count_min = self.weighted.last().map_or(0, |(largest, _)| largest.len());
+        check_scratch(reply, table_bytes(count_min))?;
+        let mut totals = HashMap::with_capacity(count_min);
         for (source, weight) in &self.weighted {
             for (member, score) in source.members() {
+                if totals.len() == totals.capacity() && !totals.contains_key(&member) {
+                    check_scratch(reply, table_bytes(2 * totals.len()))?;
+                }
                 let score = nan_to_zero(aggregate.term(score, *weight));
                 totals.entry(member).and_modify(|total| *total = aggregate.of(*total, score)).or_insert(score);
             }
         }
-        totals.into_iter()
+        check_scratch(reply, totals.len() * member_bytes)?;
+        Ok(totals.into_iter().collect())
     }
 
     fn difference(&self) -> impl Iterator<Item = (Member<'a>, f64)> {

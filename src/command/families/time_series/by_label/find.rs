@@ -72,7 +72,7 @@ impl LabelQuery {
                 for matched in matches {
                     scope.check_time()?;
                     if part.bytes <= scope.room_bytes
-                        && let Some(found) = self.read(matched)?
+                        && let Some(found) = self.read(matched, scope.room_bytes, &mut part)?
                     {
                         part.charge(found.content_bytes())?;
                         part.series.push(found);
@@ -164,8 +164,13 @@ impl LabelQuery {
         Ok(Some(Matched { key: entry.shared_key(), series, latest: None }))
     }
 
-    /// `None` if the series belongs to no group of GROUPBY.
-    fn read(&self, Matched { key, series, latest }: Matched) -> Result<Option<FoundSeries>, WireError> {
+    /// `None` if the series belongs to no group of GROUPBY, or if its samples alone take `part` beyond its room.
+    fn read(
+        &self,
+        Matched { key, series, latest }: Matched,
+        room_bytes: usize,
+        part: &mut LabelPart,
+    ) -> Result<Option<FoundSeries>, WireError> {
         let labels = match &self.wanted {
             Wanted::Range(_, Some(grouping)) => match series.labels().find(|(name, _)| *name == grouping.label) {
                 Some((name, value)) => vec![(name.to_vec(), Some(value.to_vec()))],
@@ -176,7 +181,10 @@ impl LabelQuery {
         let (times_ms, values) = match &self.wanted {
             Wanted::Key => Default::default(),
             Wanted::Last { .. } => latest.or(series.last()).iter().map(|last| (last.time_ms, last.value)).unzip(),
-            Wanted::Range(range, _) => range.run(&series, latest).map(|rows| (rows.times_ms, rows.values))?,
+            Wanted::Range(range, _) => match range.run(&series, latest, &mut |bytes| bytes / 2 <= room_bytes) {
+                Err(WireError::NoMemoryLeft) => return Ok(part.charge(room_bytes + 1).map(|()| None)?),
+                rows => rows.map(|rows| (rows.times_ms, rows.values))?,
+            },
         };
         Ok(Some(FoundSeries { key, labels, times_ms, values }))
     }

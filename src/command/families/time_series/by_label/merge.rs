@@ -55,7 +55,10 @@ impl LabelQuery {
         begin_series(&[&grouping.label[..], value].join(&b'='), &shown, 2, reply);
         reply_detail("reducers", [reducer].into_iter(), reply);
         reply_detail("sources", keys.into_iter(), reply);
-        reduce(members, range, grouping.reducer).reply(reply);
+        // The list of all samples may have doubled, and is then sorted and reduced.
+        if reply.admit_scratch(members.iter().map(|series| 4 * series.values.len() * size_of::<Sample>()).sum()) {
+            reduce(members, range, grouping.reducer).reply(reply);
+        }
     }
 }
 
