@@ -264,10 +264,16 @@ fn try_apply(
             let joint = joint.or_else(|| op.is_joint.then(|| split_joint(op)));
             let (key_slots, body) =
                 joint.as_ref().map_or((from_ref(&op.key_slot), &op.body), |(all, body)| (all, body));
-            let ranges = argument_ranges(body)?;
-            let args = Argv::of_logged(Args::new(body, &ranges), body);
             let occasion =
                 Occasion { database: op.database, number: (seq, position.op), stamp, level, body_bytes: body.len() };
+            if body.len() > LARGE_BODY_BYTES_MIN && Outline::of(op).deletes_keys() {
+                return Ok(keyspace.apply_together(key_slots, position, |buckets| {
+                    let mut db = DbMut::new(buckets, occasion);
+                    reply.integer(Outline::of(op).words().filter(|key| db.delete(key)).count() as i64);
+                }));
+            }
+            let ranges = argument_ranges(body)?;
+            let args = Argv::of_logged(Args::new(body, &ranges), body);
             Ok(keyspace.apply_together(key_slots, position, |buckets| {
                 let mut db = DbMut::new(buckets, occasion);
                 reply_or_error(reply, |reply| run(args, &mut db, reply));

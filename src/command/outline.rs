@@ -71,6 +71,10 @@ impl<'a> Outline<'a> {
         }
     }
 
+    pub(crate) fn deletes_keys(self) -> bool {
+        table::row_of(self.header.code).is_some_and(|row| row.deletes_keys())
+    }
+
     pub(crate) fn is_flush_or_swap(self) -> bool {
         let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
         self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())

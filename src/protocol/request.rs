@@ -96,6 +96,12 @@ impl Requests {
         self.ranges.push(range);
     }
 
+    /// Adds a long list of words, if possible without a copy.
+    #[cold]
+    fn take_words(&mut self, words: Vec<ArgRange>) {
+        if self.ranges.is_empty() { self.ranges = words } else { self.ranges.extend(words) }
+    }
+
     /// Ends the request that is being built. `end` is the byte just past it.
     pub fn finish(&mut self, end: usize) {
         self.ends.push((self.ranges.len() as u32, end as u32));
@@ -304,8 +310,11 @@ impl RequestReader {
             self.add_up_lengths(known_words);
             return Ok(None);
         }
-        out.ranges.append(&mut self.partial);
-        self.partial.shrink_to(KEPT_WORD_COUNT_MAX);
+        if self.partial.capacity() > KEPT_WORD_COUNT_MAX {
+            out.take_words(std::mem::take(&mut self.partial));
+        } else {
+            out.ranges.append(&mut self.partial);
+        }
         out.finish(begun.next);
         Ok(Some(begun.next))
     }

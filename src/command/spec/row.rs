@@ -122,6 +122,11 @@ impl Run {
 }
 
 impl Row {
+    /// DEL and UNLINK. § They empty a full node, so their ops take no memory for each key.
+    pub(crate) fn deletes_keys(&self) -> bool {
+        matches!(self.name, "del" | "unlink")
+    }
+
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }

@@ -58,7 +58,11 @@ impl Fitting {
     /// Like [`Self::try_add_next`], with a loan and by the exact bound. This may take as long as the op.
     pub fn try_add_measured(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let precision = Precision::Exact { bytes_max: self.room.behind(self.peak).for_freeing().free_bytes() };
-        let own = self.forecast.add_next(op, keyspace, precision);
+        let mut own = self.forecast.add_next(op, keyspace, precision);
+        // An evaluation does copy each key, into its scratch keyspace.
+        if op.deletes_keys() && !self.room.is_for_evaluation {
+            own.working_bytes = 0;
+        }
         let (fits, peak) = (self.room.admits(op, self.peak, own), self.peak.then(own));
         let may_wait = needed_bytes(peak) <= self.awaited_bytes_max && self.room.hoped().admits(op, self.peak, own);
         self.lacked = (!fits && may_wait).then_some(peak);

@@ -19,6 +19,7 @@ mod write_sampler;
 
 pub use computing::compute_reply;
 pub use notifications::notify_clients;
+pub(crate) use output::growing_reply_bytes_max;
 pub use output::{Output, whole_reply_bytes_max};
 pub use queued::{Queued, QueuedList, offload_if_long};
 pub use reply_locations::{Assembled, ReplyLocation, Rest, assemble, bytes_of};

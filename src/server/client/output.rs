@@ -393,9 +393,15 @@ impl Drop for Output<'_> {
 /// Limit on a reply that is built whole before any of it is sent. § Without it, each client that reads nothing could
 /// hold a gigabyte, whatever the other limits are.
 pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
+    growing_reply_bytes_max(&Reply::default(), shared)
+}
+
+/// The same for a metered reply, which is copied again only if it holds large values.
+pub(crate) fn growing_reply_bytes_max(reply: &Reply, shared: &Shared) -> usize {
+    let built_bytes = if reply.first_large().is_none() { reply.len() } else { 0 };
     let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
-    // Such a reply is copied as it grows, and once more when it is complete.
-    let left = left.min(shared.clients.budget.room.spare_bytes() / 2);
+    // A buffer is copied as it grows.
+    let left = left.min(built_bytes + shared.clients.budget.room.spare_bytes() / 2);
     left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 

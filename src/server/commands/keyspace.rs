@@ -18,7 +18,7 @@ use crate::command::WireError;
 use crate::group::{ChunkOutcome, Group};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::random;
-use crate::server::client::{Flow, whole_reply_bytes_max};
+use crate::server::client::{Flow, growing_reply_bytes_max};
 use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
@@ -39,9 +39,20 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     };
     match found {
         Ok((count, mut found)) => {
-            context.reply.array(count);
-            let found = found.take_replies();
-            found.append_to(context.reply.buffer_mut(), 0..found.bytes().len());
+            // A full node has no room for a second copy of its keys, so the shorter part joins the longer.
+            found.array_since(0, count);
+            let is_longer = found.len() > context.reply.len() && found.first_large().is_none();
+            if is_longer {
+                found.insert(0, context.reply.buffer());
+            }
+            match found.end_meter(0) {
+                true if is_longer => *context.reply.buffer_mut() = found.into_bytes(),
+                true => {
+                    let found = found.into_replies();
+                    found.append_to(context.reply.buffer_mut(), 0..found.bytes().len());
+                }
+                false => WireError::TooManyKeys.reply(context.reply),
+            }
         }
         Err(error) => error.reply(context.reply),
     }
@@ -86,12 +97,14 @@ async fn find_keys(
     shared: &Shared,
 ) -> Result<(usize, Reply), ReadAllError> {
     let mut found = Reply::new(protocol);
+    found.set_meter(shared.clients.budget.room.replies.clone());
     let mut count = 0;
     let mut cursor = 0;
     loop {
         let slice = read_slice(&groups, cursor, SLICE_KEYS, filter).await?;
         count += slice.keys.len();
-        append_keys(slice.keys, &mut found, whole_reply_bytes_max(shared))?;
+        let bytes_max = growing_reply_bytes_max(&found, shared);
+        append_keys(slice.keys, &mut found, bytes_max)?;
         cursor = slice.next;
         if cursor == 0 {
             return Ok((count, found));

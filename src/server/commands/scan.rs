@@ -69,7 +69,7 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         }
     };
     match outcome.await {
-        Ok(Slice { keys, next }) => reply_keys(keys, Some(next), whole_reply_bytes_max(context.shared), context.reply),
+        Ok(Slice { keys, next }) => reply_keys(keys, next, whole_reply_bytes_max(context.shared), context.reply),
         Err(error) => error.reply(context.reply),
     }
 }
@@ -88,7 +88,7 @@ pub async fn clusterscan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         scan_cluster(&options, ScanScope { command: "clusterscan", key_slot }, context).await
     };
     match outcome.await {
-        Ok(Slice { keys, next }) => reply_keys(keys, Some(next), whole_reply_bytes_max(context.shared), context.reply),
+        Ok(Slice { keys, next }) => reply_keys(keys, next, whole_reply_bytes_max(context.shared), context.reply),
         Err(error) => error.reply(context.reply),
     }
 }
@@ -116,34 +116,38 @@ pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &A
         Ok((matching_now(keys, filter.pattern)?, cursor_of(0, next, tag)))
     });
     match scanned {
-        Ok((keys, next)) => reply_keys(keys, Some(next), REPLY_BYTES_MAX, reply),
+        Ok((keys, next)) => reply_keys(keys, next, REPLY_BYTES_MAX, reply),
         Err(error) => error.reply(reply),
     }
 }
 
 /// KEYS inside a transaction or script.
 pub fn keys_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
-    let (filter, mut found, mut position) = (KeyFilter { database, ..KeyFilter::default() }, Vec::new(), 0);
+    let (filter, start) = (KeyFilter { database, ..KeyFilter::default() }, reply.len());
+    let (mut count, mut position) = (0, 0);
     loop {
         let Slice { keys, next } = read_part(keyspace, stamp, &SlotSet::ALL, position, SLICE_KEYS, filter);
-        match matching_now(keys, args.get(1)) {
-            Ok(keys) => found.extend(keys),
-            Err(error) => return error.reply(reply),
+        let keys = matching_now(keys, args.get(1)).inspect(|keys| count += keys.len());
+        if let Err(error) = keys.and_then(|keys| append_keys(keys, reply, start + REPLY_BYTES_MAX)) {
+            reply.take_back(start);
+            return error.reply(reply);
         }
         position = next;
         if position == 0 {
-            return reply_keys(found, None, REPLY_BYTES_MAX, reply);
+            break;
         }
+    }
+    reply.array_since(start, count);
+    if reply.first_large().is_some() && reply.admit_scratch(reply.total_len()) {
+        reply.fill_in();
     }
 }
 
-/// The keys as an array, behind SCAN's cursor if there is one; or an error if they take more than `bytes_max`.
-fn reply_keys(keys: Vec<Bytes>, cursor: Option<u64>, bytes_max: usize, reply: &mut Reply) {
+/// SCAN's cursor and keys, or an error if they take more than `bytes_max`.
+fn reply_keys(keys: Vec<Bytes>, cursor: u64, bytes_max: usize, reply: &mut Reply) {
     let mark = reply.len();
-    if let Some(cursor) = cursor {
-        reply.array(2);
-        reply.bulk(cursor.to_string().as_bytes());
-    }
+    reply.array(2);
+    reply.bulk(cursor.to_string().as_bytes());
     reply.array(keys.len());
     match append_keys(keys, reply, mark + bytes_max) {
         Ok(()) => reply.fill_in(),
@@ -203,7 +207,7 @@ async fn collect_from(position: u64, options: &ScanOptions<'_>, groups: &[Arc<Gr
 pub fn append_keys(keys: Vec<Bytes>, reply: &mut Reply, bytes_max: usize) -> Result<(), WireError> {
     for key in keys {
         reply.bulk_pieces(key.len(), [key]);
-        if reply.total_len() > bytes_max {
+        if reply.total_len() > bytes_max || reply.is_discarded() {
             return Err(WireError::TooManyKeys);
         }
     }

@@ -29,7 +29,12 @@ impl Running<'_, '_> {
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(any_key_slot))?;
         let (database, stamp) = (self.database, evaluation.stamp());
         if command == NodeCommand::Keys {
-            keys_at(evaluation.whole()?, (database, stamp), args, reply);
+            let keyspace = evaluation.whole()?;
+            reply.set_meter(self.caller.shared.clients.budget.room.replies.clone());
+            keys_at(keyspace, (database, stamp), args, reply);
+            if !reply.end_meter(0) {
+                return Err(self.lack_of_memory());
+            }
         } else if command == NodeCommand::Scan {
             scan_at(evaluation.whole()?, (database, stamp), args, reply);
         } else if command == NodeCommand::Dbsize {

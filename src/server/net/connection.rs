@@ -26,6 +26,7 @@ use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Reques
 use crate::server::batch::RequestBatch;
 use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
 use crate::server::net::input::Input;
+use crate::server::net::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
 use crate::server::net::{handshake, size_limits};
 use crate::server::pipeline::Pipeline;
 use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, RequestGrant, Shared, Signal};
@@ -33,8 +34,6 @@ use crate::server::stats::Verdict;
 
 /// Requests of one pipeline; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;
-/// Bytes read at a time; more once a client has filled this.
-const READ_BYTES_MIN: usize = 16 << 10;
 /// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
@@ -43,8 +42,6 @@ const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
 const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
 /// See [`Connection::kept_bytes_max`].
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// Beyond this, doubling costs little.
-const BROUGHT_BYTES_MAX: usize = 8 << 20;
 /// § A stopping node closes a connection only after it has been silent for this long, because a client never learns the
 /// outcome of a request that is in transit at the close. Clients with a slot map learn from their next requests that
 /// this node leads nothing, and leave by themselves. A client that was not told in time fails at the closed port (the
@@ -246,8 +243,9 @@ impl Connection<'_> {
         let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
         let bytes = announced + queued_bytes;
         let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
-        let need = (needs_grant && !self.grant.covers(bytes))
-            .then(|| size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session));
+        let need = (needs_grant && !self.grant.covers(bytes)).then(|| {
+            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, self.shared)
+        });
         let Session { client, notifications, .. } = &mut self.session;
         let read = async {
             if client.account.bytes_in(Buffer::Requests) > 0 {
@@ -260,18 +258,19 @@ impl Connection<'_> {
                 let has_arrived = || self.buffer.len() + self.input.unread_bytes() >= need.expected_bytes;
                 self.lacks_memory = !Box::pin(self.grant.ask(need, &has_arrived)).await;
             }
-            if self.lacks_memory {
-                return fill(&mut self.input, &mut self.buffer, READ_BYTES_MIN).await;
-            }
-            if announced < LARGE_BYTES_MIN && !(needs_grant && client.account.budget().room.is_tight()) {
+            let is_small = announced < LARGE_BYTES_MIN && !(needs_grant && client.account.budget().room.is_tight());
+            let (wanted, end) = if self.lacks_memory {
+                (READ_BYTES_MIN, announced.min(self.buffer.len()))
+            } else {
+                (wanted, announced)
+            };
+            if self.buffer.len() < LARGE_BYTES_MIN && (is_small || self.lacks_memory) {
                 return fill(&mut self.input, &mut self.buffer, wanted).await;
             }
-            if self.buffer.capacity() == self.buffer.len() {
-                self.buffer.reserve(wanted + READ_BYTES_MIN);
+            if let Some(need) = need.filter(|_| !self.lacks_memory) {
+                reserve_expected(&mut self.buffer, need, &client.account);
             }
-            // Little beyond the word's end: the next request has no grant yet.
-            let bytes_max = announced.saturating_sub(self.buffer.len()) + READ_BYTES_MIN;
-            self.input.read_buf(&mut (&mut self.buffer).limit(bytes_max)).await
+            fill_word(&mut self.input, &mut self.buffer, wanted, end).await
         };
         tokio::select! {
             biased;
@@ -543,16 +542,6 @@ impl Connection<'_> {
     }
 }
 
-/// How much to read towards a buffer of `announced` bytes, of which `arrived` are present.
-///
-/// § Memory grows with the bytes that have arrived. A large word at most doubles the buffer at each read, whatever
-/// length it announced. Its first read may be as large as what the connection has sent before (`brought`), within
-/// bounds. Once an eighth has arrived the buffer takes its final size, so that its copies stay within the grant.
-fn next_read_bytes(announced: usize, arrived: usize, brought: usize) -> usize {
-    let missing = announced.saturating_sub(arrived);
-    if arrived >= announced / 8 { missing } else { missing.min(arrived.max(brought.min(BROUGHT_BYTES_MAX))) }
-}
-
 /// Ends with the next push; never for a client that wants none. Cancel-safe.
 async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Bytes {
     while let Some(receiver) = notifications {
@@ -564,37 +553,4 @@ async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Byt
         }
     }
     std::future::pending().await
-}
-
-/// Reads what has arrived. The buffer is not allocated until there is something to read, so that idle connections that
-/// were trimmed stay small. Cancel-safe.
-async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
-    if buffer.capacity() == 0 {
-        input.readable().await?;
-    }
-    if buffer.capacity() - buffer.len() < READ_BYTES_MIN / 2 {
-        buffer.reserve(wanted);
-    }
-    input.read_buf(buffer).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_more_is_read_at_once_than_has_arrived_or_came_before() {
-        const MB: usize = 1 << 20;
-        for (announced, arrived, brought, expected) in [
-            (MB, 1000, 0, 1000),
-            (MB, MB - 10, 0, 10),
-            (MB, 1000, MB, MB - 1000),
-            (500 * MB, 1000, MB, MB),
-            (500 * MB, 3 * MB, MB, 3 * MB),
-            (16 * MB, 2 * MB, 0, 14 * MB),
-            (0, 1000, MB, 0),
-        ] {
-            assert_eq!(next_read_bytes(announced, arrived, brought), expected, "{announced} {arrived} {brought}");
-        }
-    }
 }

@@ -9,6 +9,7 @@ mod gateway;
 mod handshake;
 mod input;
 mod listener;
+mod read_buffer;
 #[cfg(test)]
 mod simulated;
 mod size_limits;

@@ -7,14 +7,19 @@ use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::command::{self, Flag, NodeCommand, Row, Run, WireError};
 use crate::protocol::{Args, AwaitedWord};
 use crate::server::client::Session;
-use crate::server::state::{Need, Use};
+use crate::server::state::{Need, Shared, Use};
 
 /// No command has more options behind its value, so a request with more words to come repeats its first ones.
 const OPTION_COUNT_MAX: usize = 8;
 
 /// What a connection has to ask for before it reads on. Its buffer needs `announced_bytes` for the awaited word.
 #[cold]
-pub(super) fn need_of(word: Option<AwaitedWord<'_>>, announced_bytes: usize, session: &Session) -> Need {
+pub(super) fn need_of(
+    word: Option<AwaitedWord<'_>>,
+    announced_bytes: usize,
+    session: &Session,
+    shared: &Shared,
+) -> Need {
     let may_write = |word: AwaitedWord<'_>| {
         let writes = |row: &&Row| row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Eval(_)));
         row_of(&word.before).filter(writes).is_some_and(|row| session.permissions.allows_command(row, &word.before))
@@ -26,7 +31,13 @@ pub(super) fn need_of(word: Option<AwaitedWord<'_>>, announced_bytes: usize, ses
         Some(_) | None => announced_bytes,
     };
     let is_write = word.is_some_and(may_write) || session.has_queued_write();
-    let purpose = if is_write { Use::Write } else { Use::Other };
+    // A command that is queued, or split among groups, is copied more often.
+    let is_whole = session.transaction.is_none() && (shared.config.cluster_enabled || shared.has_single_group());
+    let purpose = match word.and_then(|word| row_of(&word.before)) {
+        Some(row) if is_write && is_whole && row.deletes_keys() => Use::Delete,
+        _ if is_write => Use::Write,
+        _ => Use::Other,
+    };
     Need { announced_bytes, expected_bytes, queued_bytes: session.queued_bytes(), purpose }
 }
 

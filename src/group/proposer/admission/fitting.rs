@@ -105,7 +105,9 @@ impl Admission {
         }
         let memory = &self.evictor.memory;
         let mut local = Grant::new(&memory.ledger, Part::Writes);
-        if !local.try_resize(peak.bytes()) {
+        // A long DEL needs only its entry, which may have taken this node into its reserve.
+        let needs_only_entry = Peak { logged_bytes: 0, ..peak } == Peak::default();
+        if !needs_only_entry && !local.try_resize(peak.bytes()) {
             return Some((false, None));
         }
         let loan = memory.credit.borrow(self.state.id, needed_bytes(peak), local);
@@ -198,7 +200,8 @@ impl Admission {
         let is_long = Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured);
         let measure = move || {
             let op = Outline::all(submission.chunk.op_bytes()).next().expect("the chunk has an op");
-            fitting.room = fitting.room.for_built_entry(Peak { logged_bytes: op.body.len() as u64, ..Peak::default() });
+            let room = if op.deletes_keys() { fitting.room.for_freeing() } else { fitting.room };
+            fitting.room = room.for_built_entry(Peak { logged_bytes: op.body.len() as u64, ..Peak::default() });
             let fits = fitting.try_add_measured(op, &state.keyspace);
             (fitting, fits, submission)
         };

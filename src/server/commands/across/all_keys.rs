@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::command::{FilterError, Row, WireError, table};
 use crate::protocol::{OwnedArgs, Reply};
 use crate::random;
-use crate::server::client::{Flow, Session, whole_reply_bytes_max};
+use crate::server::client::{Flow, Session, growing_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::{drawn_index, finish_flush};
 use crate::server::commands::scan::append_keys;
@@ -63,6 +63,7 @@ pub async fn find_keys(
     filter: KeyFilter<'_>,
 ) -> Result<(usize, Reply), WireError> {
     let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
+    found.set_meter(shared.clients.budget.room.replies.clone());
     // § A new leader whose build hashes differently starts the unfinished key slot again, and would repeat these keys.
     let mut unfinished = BTreeSet::<Bytes>::new();
     let scope = ScanScope { command: "keys", key_slot: None };
@@ -76,7 +77,8 @@ pub async fn find_keys(
             unfinished.extend(keys.iter().filter(|key| u64::from(KeySlot::of_key(key).get()) == next >> 32).cloned());
         }
         count += keys.len();
-        append_keys(keys, &mut found, whole_reply_bytes_max(shared))?;
+        let bytes_max = growing_reply_bytes_max(&found, shared);
+        append_keys(keys, &mut found, bytes_max)?;
         if next == 0 {
             return Ok((count, found));
         }

@@ -104,6 +104,12 @@ impl<'a> RequestGrant<'a> {
             if !self.grant.try_resize(bytes as u64) {
                 self.grant.record(bytes as u64);
             }
+        } else if need.purpose == Use::Delete {
+            // All but one key has arrived, and would otherwise count twice.
+            self.grant.record(need.announced_bytes as u64);
+            if !room.resize_for_freeing(&mut self.grant, bytes as u64, budget.allowed(Use::Write)).await {
+                return false;
+            }
         } else if !room.resize(&mut self.grant, bytes as u64, budget.allowed(need.purpose)).await {
             return false;
         }

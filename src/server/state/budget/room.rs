@@ -38,6 +38,8 @@ pub(crate) struct Room {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     Write,
+    /// A DEL or UNLINK that is copied only once.
+    Delete,
     Other,
 }
 
@@ -97,6 +99,22 @@ impl Room {
 
     pub(super) fn new_grant(&self) -> Grant {
         Grant::new(&self.ledger, Part::Clients)
+    }
+
+    /// Like [`Self::resize`], for a deletion. § It is how a full store is emptied, so it leaves no margin and may use a
+    /// part of the reserve.
+    pub(super) async fn resize_for_freeing(&self, grant: &mut Grant, bytes: u64, purpose: Use) -> bool {
+        let give_up = Instant::now() + PATIENCE;
+        while !grant.try_resize_for_freeing(bytes) {
+            if purpose == Use::Write && self.resize(grant, bytes, purpose).await {
+                break;
+            } else if Instant::now() >= give_up {
+                return grant.try_resize_for_freeing(bytes);
+            }
+            self.is_awaited.store(true, Relaxed);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        true
     }
 
     /// Waits until the grant has `bytes`. § False means that they can never fit, or that nothing is evicted for them.

@@ -1,0 +1,70 @@
+//! Single commands that need much memory beside their replies, on a full node in a cgroup of its own.
+
+use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, start};
+use crate::harness::cgroup::check_within_limit;
+use crate::harness::requests::say;
+use crate::harness::{Connection, eventually};
+
+/// Sends `command` with the words for each number below `count`, a thousand numbers at a time.
+fn store(client: &mut Connection, command: &str, count: usize, words_of: impl Fn(usize) -> String) {
+    for first in (0..count).step_by(1000) {
+        let words: Vec<String> = (first..first + 1000).map(&words_of).collect();
+        let reply = say(client, &format!("{command} {}", words.join(" ")));
+        assert!(reply == "OK" || reply.parse::<usize>().is_ok(), "{command}: {reply}");
+    }
+}
+
+#[test]
+fn a_read_whose_scratch_cannot_fit_is_refused() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let client = &mut connect(node);
+    store(client, "RPUSH list", 50_000, |_| "e".repeat(1000));
+    store(client, "RPUSH short", 5000, |_| "text".to_owned());
+    assert_eq!(call(client, &["SET", "text", &"t".repeat(11_000)]), "OK");
+    fill(node);
+    for line in [
+        "LCS text text LEN",
+        "DUMP list",
+        "SORT_RO list ALPHA LIMIT 0 1",
+        "SORT_RO short BY * ALPHA LIMIT 0 1",
+        "MULTI ; DEL short ; LCS text text LEN ; EXEC",
+    ] {
+        let reply = say(client, line);
+        assert!(reply.ends_with(NO_MEMORY), "{line}: {reply:.100}");
+    }
+    assert_eq!(say(client, "SORT_RO short ALPHA LIMIT 0 1"), "text");
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_node_finds_the_nearest_of_more_places_than_it_can_list() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let client = &mut connect(node);
+    store(client, "GEOADD places", 600_000, |number| format!("{} 1 {number}", number as f64 / 1e5));
+    fill(node);
+    let search = "GEOSEARCH places FROMMEMBER 0 BYRADIUS 900 km";
+    assert_eq!(say(client, &format!("{search} ASC COUNT 3")), "0 1 2");
+    assert_eq!(say(client, &format!("{search} DESC COUNT 2")), "599999 599998");
+    for line in [&format!("{search} ASC"), "ZUNION 1 places"] {
+        let reply = say(client, line);
+        assert!(reply == NO_MEMORY, "{line}: {reply:.100}");
+    }
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_store_lists_and_deletes_very_many_keys_at_once() {
+    let mut cluster = start(256, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let client = &mut connect(node);
+    store(client, "MSET", 500_000, |number| format!("cache:{number} v"));
+    fill(node);
+    let is_cleared = || {
+        let keys = say(client, "KEYS cache:*");
+        say(client, &format!("DEL {keys}")) == "500000"
+    };
+    eventually(WAIT, || node.ask(&["INFO", "memory"]).text(), is_cleared);
+    check_within_limit(node);
+}
