@@ -29,11 +29,12 @@ struct Load {
     bytes: usize,
     stalled_bytes: usize,
     finished: Option<Instant>,
-    /// In the order of arrival.
-    waiting: VecDeque<Arc<Notify>>,
-    /// § The last request to leave was abandoned, as those of stalled clients are. The newest request then goes first,
-    /// or it would wait while each client of a stalled crowd takes its turn and is closed.
+    /// In the order of arrival, each with its bytes.
+    waiting: VecDeque<(Arc<Notify>, usize)>,
+    /// § The last request to leave was abandoned, as those of stalled clients are. The newest and the smallest request
+    /// then go first in turn, or they would wait while each client of a stalled crowd is let in and closed.
     is_jammed: bool,
+    prefers_smallest: bool,
 }
 
 /// A place in the queue.
@@ -49,7 +50,7 @@ impl Lane {
     /// A request of any size enters an empty lane. Cancel-safe.
     pub async fn enter(&self, bytes: usize, room: &Room) -> &Self {
         let (began, waiter) = (Instant::now(), Waiter(self, Arc::default()));
-        self.0.lock().waiting.push_back(waiter.1.clone());
+        self.0.lock().waiting.push_back((waiter.1.clone(), bytes));
         loop {
             if !self.0.lock().head().is_some_and(|head| Arc::ptr_eq(head, &waiter.1)) {
                 waiter.1.notified().await;
@@ -73,7 +74,12 @@ impl Lane {
 
 impl Load {
     fn head(&self) -> Option<&Arc<Notify>> {
-        if self.is_jammed { self.waiting.back() } else { self.waiting.front() }
+        let head = match (self.is_jammed, self.prefers_smallest) {
+            (false, _) => self.waiting.front(),
+            (true, false) => self.waiting.back(),
+            (true, true) => self.waiting.iter().rev().min_by_key(|(_, bytes)| *bytes),
+        };
+        head.map(|(waiter, _)| waiter)
     }
 
     fn wake_head(&self) {
@@ -94,6 +100,7 @@ impl Load {
         let fits = active_bytes == 0 || active_bytes + bytes <= window_bytes(room);
         if fits {
             self.bytes += bytes;
+            self.prefers_smallest = self.is_jammed && !self.prefers_smallest;
             room.placed_bytes.fetch_add(bytes, Relaxed);
         }
         fits
@@ -103,7 +110,7 @@ impl Load {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let mut load = self.0.0.lock();
-        let at = load.waiting.iter().position(|other| Arc::ptr_eq(other, &self.1));
+        let at = load.waiting.iter().position(|(other, _)| Arc::ptr_eq(other, &self.1));
         load.waiting.remove(at.expect("`enter` has queued it"));
         load.wake_head();
     }

@@ -194,6 +194,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_smaller_request_amid_stalled_ones_waits_for_only_two_of_them() {
+        let (requests, account) = (LargeRequests::default(), Account::default());
+        let order = parking_lot::Mutex::new(Vec::new());
+        let send = async |number: usize| {
+            let _grant = granted(&requests, &account, WINDOW_BYTES_MAX / if number == 4 { 2 } else { 1 }).await;
+            order.lock().push(number);
+            tokio::time::sleep(STALL_MAX / 2).await;
+        };
+        join_all((0..10).map(&send)).await;
+        assert_eq!(order.lock()[..3], [0, 9, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn requests_keep_their_turns_while_others_finish() {
         let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
         let send = async || {
