@@ -3,6 +3,7 @@
 //! The only file of layers 0-2 that may read a clock. Nothing here decides expiry: a key is expired when an entry's
 //! stamp says so (see `command/`), never when a local clock does.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -80,36 +81,38 @@ impl Boottime {
     }
 }
 
-/// A limit on the processor time of work that stays on one thread. § Waiting for a core does not count, or work that
-/// fits its limit would fail at every try on a busy machine.
+/// The processor time of work that stays on one thread. § Waiting for a core does not count, or work that fits its
+/// limit would fail at every try on a busy machine.
 #[derive(Debug)]
-pub(crate) struct ProcessorLimit {
-    left: Duration,
-    /// The thread's clock costs a system call, so it is read only when the limit may have been reached.
-    next_reading: Boottime,
-    last_reading: Option<Boottime>,
+pub(crate) struct ProcessorTime {
+    began: Boottime,
+    /// The thread's clock costs a system call, so it is read again only when a limit may have been reached.
+    first_reading: OnceLock<Boottime>,
 }
 
-impl ProcessorLimit {
-    /// Counting begins after this time, which most work never reaches.
+impl ProcessorTime {
+    /// Most work ends within this time.
     const UNCOUNTED: Duration = Duration::from_micros(200);
 
-    pub fn new(left: Duration) -> Self {
-        Self { left, next_reading: Boottime::now().saturating_add(Self::UNCOUNTED), last_reading: None }
+    pub fn start() -> Self {
+        Self { began: Boottime::now(), first_reading: Self::read().into() }
     }
 
-    pub fn is_reached(&mut self, now: Boottime) -> bool {
-        if now >= self.next_reading {
-            let reading = Boottime::read(ClockId::ThreadCPUTime);
-            let last = self.last_reading.replace(reading).unwrap_or(reading);
-            self.spend(reading.saturating_since(last));
-            self.next_reading = now.saturating_add(self.left);
+    /// For work that is usually short and is checked often. Counting begins at the first check after `UNCOUNTED`.
+    pub fn start_lazily() -> Self {
+        Self { began: Boottime::now(), first_reading: OnceLock::new() }
+    }
+
+    pub fn has_reached(&self, limit: Duration, now: Boottime) -> bool {
+        let elapsed = now.saturating_since(self.began);
+        elapsed >= limit.min(Self::UNCOUNTED) && {
+            let first = *self.first_reading.get_or_init(Self::read);
+            elapsed >= limit && Self::read().saturating_since(first) >= limit
         }
-        self.left.is_zero()
     }
 
-    pub fn spend(&mut self, time: Duration) {
-        self.left = self.left.saturating_sub(time);
+    fn read() -> Boottime {
+        Boottime::read(ClockId::ThreadCPUTime)
     }
 }
 

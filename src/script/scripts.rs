@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::clock::{Boottime, ProcessorLimit};
+use crate::clock::{Boottime, ProcessorTime};
 use crate::ledger::{Grant, Ledger, Part};
 use crate::protocol::Reply;
 use crate::script::cache::{CACHE_BYTES_MAX, Cache, Origin};
@@ -104,8 +104,9 @@ impl Scripts {
             return Ok(script);
         }
         let script = Arc::new(Script::new(source, sha)?);
-        let mut limit = ProcessorLimit::new(COMPILE_TIME_MAX);
-        let mut poll = || if limit.is_reached(Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
+        let time = ProcessorTime::start();
+        let mut poll =
+            || if time.has_reached(COMPILE_TIME_MAX, Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
         let grant = self.grant_heap(COMPILE_BYTES_MAX);
         let limits = Limits { memory_bytes: grant.bytes() as usize };
         match self.with_interpreter(|interpreter| interpreter.load_script(&script, limits, &mut PollOnly(&mut poll))) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::clock::{Boottime, Timestamp};
+use crate::clock::{Boottime, ProcessorTime, Timestamp};
 use crate::command::op::{self, EntryFacts, Op};
 use crate::command::{self, OpCode, Outline, Peak, ReadOutcome, Target, WireError};
 use crate::group::credit::Fitting;
@@ -32,7 +32,7 @@ use crate::planted::{self, Bug};
 use crate::protocol::{Args, Protocol, Reply, ReplyMeter};
 use crate::slot::KeySlot;
 
-/// An entry takes no further transaction or script once it reaches this many ops or bytes, or this much evaluation
+/// An entry takes no further transaction or script once it reaches this many ops or bytes, or this much processor
 /// time.
 const OPS_MAX: u32 = 4096;
 const BYTES_MAX: usize = 1 << 20;
@@ -79,7 +79,7 @@ pub struct Evaluation<'a> {
     /// What [`Self::leave_note`] was given for the chunk under way.
     note: Option<Option<Bytes>>,
     note_bytes: usize,
-    began: Boottime,
+    time: ProcessorTime,
     is_brief: bool,
     has_overrun: bool,
     is_blocked: bool,
@@ -175,7 +175,7 @@ impl<'a> Evaluation<'a> {
             needs_entry: false,
             note: None,
             note_bytes: 0,
-            began: Boottime::now(),
+            time: if is_brief { ProcessorTime::start_lazily() } else { ProcessorTime::start() },
             is_brief,
             has_overrun: false,
             is_blocked: false,
@@ -211,7 +211,7 @@ impl<'a> Evaluation<'a> {
     /// Whether the evaluation has used up its time, or a request has overrun.
     pub(in crate::group) fn has_run_long(&self) -> bool {
         let time_max = if self.is_brief { BRIEF_TIME_MAX } else { TIME_MAX };
-        self.has_overrun || Boottime::now().saturating_since(self.began) >= time_max
+        self.has_overrun || self.time.has_reached(time_max, Boottime::now())
     }
 
     /// Whether the evaluation runs on a worker, and so must not take long.
@@ -233,7 +233,7 @@ impl<'a> Evaluation<'a> {
 
     /// Like [`Self::begin_long_work`], if the time of a brief evaluation is up.
     pub(crate) fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
-        if now.saturating_since(self.began) >= 2 * BRIEF_TIME_MAX { self.begin_long_work() } else { Ok(()) }
+        if self.is_brief && self.time.has_reached(2 * BRIEF_TIME_MAX, now) { self.begin_long_work() } else { Ok(()) }
     }
 
     /// Whether the leadership has ended or is being handed over. A script then stops, and is evaluated anew.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use smallvec::SmallVec;
 
-use crate::clock::{Boottime, ProcessorLimit};
+use crate::clock::{Boottime, ProcessorTime};
 use crate::command::{
     self, AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
@@ -27,7 +27,8 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 struct ScriptHost<'r, 'a, 'e> {
     running: &'r mut Running<'a, 'e>,
     registered: RunningScript,
-    time_limit: ProcessorLimit,
+    time: ProcessorTime,
+    time_limit: Duration,
     is_read_only: bool,
     /// Commands are not refused for lack of memory. As in Redis, that holds from the script's first write on.
     ignores_oom: bool,
@@ -73,7 +74,8 @@ impl Running<'_, '_> {
         let (keys, arguments) = words.split_at(command::keys_of(row, args).count());
         let mut host = ScriptHost {
             registered: shared.running_scripts.begin(&program, args),
-            time_limit: ProcessorLimit::new(Duration::from_millis(time_limit_ms)),
+            time: ProcessorTime::start_lazily(),
+            time_limit: Duration::from_millis(time_limit_ms),
             is_read_only: flags.no_writes || row.has(Flag::Readonly),
             ignores_oom: flags.is_declared,
             bytes_max: configured_bytes as u64,
@@ -214,7 +216,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         // No time passes within a step of a simulation, so there a script has time for a hundred polls.
         #[cfg(test)]
         if crate::clock::simulated::clocks().is_some() {
-            self.time_limit.spend(Duration::from_millis(50));
+            self.time_limit = self.time_limit.saturating_sub(Duration::from_millis(50));
         }
         let now = Boottime::now();
         let is_over =
@@ -223,7 +225,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Err(self.interrupt(Interruption::Reroute))
         } else if self.registered.is_killed() {
             Err(Stop::Killed)
-        } else if self.time_limit.is_reached(now) {
+        } else if self.time.has_reached(self.time_limit, now) {
             Err(Stop::TimeLimit)
         } else {
             Ok(())

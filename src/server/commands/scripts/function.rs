@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Boottime, ProcessorLimit};
+use crate::clock::{Boottime, ProcessorTime};
 use crate::cluster::{
     CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary,
 };
@@ -155,8 +155,8 @@ fn register(sources: &[Vec<u8>], shared: &Shared) -> Result<Vec<StoredLibrary>, 
     let (mut libraries, mut bytes) = (Vec::new(), 0);
     for source in sources {
         let time_max = LOAD_TIME_MAX + LOAD_TIME_PER_BYTE * u32::try_from(source.len()).unwrap_or(u32::MAX);
-        let mut limit = ProcessorLimit::new(time_max);
-        let mut poll = || if limit.is_reached(Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
+        let time = ProcessorTime::start();
+        let mut poll = || if time.has_reached(time_max, Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
         let library = to_stored(&*shared.scripts.load_library(source, limits, &mut poll)?);
         // § Checked here as well as at apply, because the change itself has to fit into the meta group's log.
         bytes += library.bytes();
