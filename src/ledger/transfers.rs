@@ -42,6 +42,11 @@ impl Balance {
     pub fn is_spent(&self) -> bool {
         self.free_bytes < signed(self.working_bytes / SPENT_PART)
     }
+
+    /// Whether writers stand still, and are not merely slowed.
+    pub fn stops_writers(&self) -> bool {
+        self.free_bytes < signed(self.wanted_bytes.max(ASKED_BYTES_MIN))
+    }
 }
 
 impl Ledger {

@@ -29,7 +29,7 @@ const READY_PIECES_MAX: usize = 2;
 /// A group's turn in the file ends with the key that completes this many pieces.
 const TURN_PIECE_COUNT: usize = 2;
 
-/// The steps come in this order; the last is repeated.
+/// The steps come in this order; the last two are repeated.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Step {
     Take {
@@ -41,6 +41,8 @@ pub enum Step {
         unwanted: SlotSet,
     },
     Fetch,
+    /// Other groups have their turn, and the backup advances. This step has no answer.
+    Hold,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,7 +66,7 @@ pub struct HeldImage {
 /// The thread ends when its pieces have no receiver.
 struct Encoder {
     pieces: mpsc::Receiver<Vec<u8>>,
-    /// Wakes the thread when a piece has been fetched.
+    /// Wakes the thread when a piece has been fetched, of this group or of another.
     fetched: SyncSender<()>,
     thread: BoxFuture<'static, Result<Option<()>, JoinError>>,
 }
@@ -83,9 +85,23 @@ pub async fn serve_part(channel: &mut Channel, shared: &Shared) {
     let (mut held, ledger) = (HeldImage::default(), shared.replication.replicas.ledger());
     while let Some((_, step)) =
         ledger.unless_stalled(Patience::Phase, channel.receive()).await.flatten().and_then(unseal)
-        && let Some(answer) = held.answer(step, shared).await
     {
-        channel.sender().send(seal(BytesMut::new(), &answer));
+        if matches!(step, Step::Hold) {
+            held.note_progress();
+        } else if let Some(answer) = held.answer(step, shared).await {
+            channel.sender().send(seal(BytesMut::new(), &answer));
+        } else {
+            return;
+        }
+    }
+}
+
+impl Step {
+    pub fn level(self) -> u16 {
+        match self {
+            Self::Take { .. } | Self::Survey { .. } | Self::Fetch => 2,
+            Self::Hold => 5,
+        }
     }
 }
 
@@ -117,15 +133,21 @@ impl HeldImage {
                 if let Some(image) = self.image.take() {
                     self.encoder = Some(Encoder::start(image, shared.replication.replicas.ledger().clone()));
                 }
-                let encoder = self.encoder.as_mut()?;
-                let piece = encoder.pieces.recv().await;
-                // This fails if the thread has ended, or is already due to wake.
-                let _ = encoder.fetched.try_send(());
+                let piece = self.encoder.as_mut()?.pieces.recv().await;
+                self.note_progress();
                 match piece {
                     Some(piece) => Some(Answer::Piece(piece.into())),
                     None => self.encoder.take()?.thread.await.ok()?.map(|()| Answer::End),
                 }
             }
+            Step::Hold => None,
+        }
+    }
+
+    pub fn note_progress(&self) {
+        if let Some(encoder) = &self.encoder {
+            // This fails if the thread has ended, or is already due to wake.
+            let _ = encoder.fetched.try_send(());
         }
     }
 }
@@ -165,19 +187,52 @@ impl Outlet {
         KeyWriter::new(move |piece| if piece.is_empty() { Some(()) } else { self.send(piece) })
     }
 
-    /// `None` if the backup has ended or is abandoned.
+    /// `None` if the backup has ended or is abandoned. Unlike other transfers, a backup is not tried again by itself,
+    /// so only the time for which it stops the writers counts against a step.
     fn send(&self, piece: Vec<u8>) -> Option<()> {
-        let mut stalled = Duration::ZERO;
+        let [mut stalled, mut awaited] = [Duration::ZERO; 2];
         while self.pieces.capacity() == 0 && !self.pieces.is_closed() {
-            if self.ledger.abandons(stalled, Patience::Step) {
+            if self.ledger.abandons(awaited, Patience::Step) || self.ledger.abandons(stalled, Patience::Phase) {
                 tracing::warn!("a backup has stalled, and is abandoned because writes need its memory");
                 return None;
             }
-            if self.fetched.recv_timeout(STALL_POLL).is_err() {
+            if self.fetched.recv_timeout(STALL_POLL).is_ok() {
+                [stalled, awaited] = [Duration::ZERO; 2];
+            } else {
                 stalled += STALL_POLL;
+                awaited += STALL_POLL * u32::from(self.ledger.balance().stops_writers());
             }
         }
         self.piece_count.set(self.piece_count.get() + 1);
         self.pieces.try_send(piece).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Grant, Part};
+
+    /// Whether a piece is sent that has to wait for twice a step's patience.
+    fn outlasts_a_wait(free_bytes: u64, others_advance: bool) -> bool {
+        let ledger = Arc::new(Ledger::new(256 << 20, None));
+        let mut taken = Grant::new(&ledger, Part::Log);
+        taken.record(ledger.balance().free_bytes.unsigned_abs() - free_bytes);
+        let ((pieces, mut ready), (wake, fetched)) = (mpsc::channel(1), sync_channel(1));
+        let outlet = Outlet { pieces, fetched, ledger, piece_count: Cell::new(0) };
+        let sending = std::thread::spawn(move || outlet.send(vec![1]).and_then(|()| outlet.send(vec![2])));
+        if others_advance || free_bytes > 0 {
+            for _ in 0..15 {
+                std::thread::sleep(2 * STALL_POLL);
+                let _ = others_advance.then(|| wake.try_send(()));
+            }
+            ready.blocking_recv();
+        }
+        sending.join().unwrap().is_some()
+    }
+
+    #[test]
+    fn a_part_is_abandoned_only_if_the_whole_backup_and_the_writers_stand_still() {
+        assert!(outlasts_a_wait(0, true) && outlasts_a_wait(4 << 20, false) && !outlasts_a_wait(0, false));
     }
 }

@@ -52,12 +52,23 @@ impl Part {
         Some(Self { slots, ..part })
     }
 
+    /// Tells the leader that the backup advances. A lost image is noticed at the part's next turn.
+    pub fn hold(&self, shared: &Shared) {
+        match &self.holder {
+            Holder::Local(held) => held.note_progress(),
+            Holder::Remote(channel) if shared.replication.replicas.topology().level() >= Step::Hold.level() => {
+                channel.sender().send(seal(BytesMut::new(), &Step::Hold));
+            }
+            Holder::Remote(_) => (),
+        }
+    }
+
     /// `None` if the image is lost.
     pub async fn ask(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
         let wait_max = match step {
             Step::Take { .. } => TAKE_WAIT_MAX,
             Step::Survey { .. } => SURVEY_WAIT_MAX,
-            Step::Fetch => FETCH_WAIT_MAX,
+            Step::Fetch | Step::Hold => FETCH_WAIT_MAX,
         };
         let answer = async {
             match &mut self.holder {

@@ -22,7 +22,7 @@ use crate::cluster::GroupId;
 use crate::collections::CollectTree;
 use crate::command::BackupError;
 use crate::files::indexes_field;
-use crate::ledger::Patience;
+use crate::ledger::{Patience, STALL_POLL};
 use crate::rdb::file::{Checksum, Version, file_head, own_fields};
 use crate::server::backup::leader::{Answer, Step};
 use crate::server::backup::part::Part;
@@ -37,6 +37,8 @@ pub struct Backup<'a> {
     shared: &'a Shared,
     head: Option<Bytes>,
     parts: Vec<Part>,
+    /// When the parts last heard that the backup advances. § A part that waits for its turn has not stalled.
+    held: Instant,
     /// `None` once the file has ended.
     checksum: Option<Checksum>,
 }
@@ -68,7 +70,7 @@ impl<'a> Backup<'a> {
         let libraries = shared.replication.settings.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());
-        Ok(Self { shared, head, parts, checksum: Some(Checksum::default()) })
+        Ok(Self { shared, head, parts, held: Instant::now(), checksum: Some(Checksum::default()) })
     }
 
     /// The next bytes of the file; `None` after its end.
@@ -87,6 +89,10 @@ impl<'a> Backup<'a> {
                 Some(Answer::Piece(bytes)) => piece = Some(bytes),
                 Some(Answer::End) => drop(self.parts.pop()),
                 Some(Answer::Taken(_) | Answer::Surveyed { .. }) | None => return Err(BackupError::Lost(part.group.0)),
+            }
+            if self.held.elapsed() >= STALL_POLL {
+                self.held = Instant::now();
+                self.parts.iter().for_each(|part| part.hold(self.shared));
             }
         }
         if let (Some(piece), Some(checksum)) = (&piece, &mut self.checksum) {
