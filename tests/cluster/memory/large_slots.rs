@@ -50,7 +50,9 @@ fn a_cache_evicts_for_an_arriving_slot() {
     let is_moved = || place(&cluster, 0, "{t}").is_some_and(|(_, group)| group == target);
     eventually(WAIT, || cluster.nodes[0].log(), is_moved);
     let node = &mut cluster.nodes[0];
-    assert!(info(node, "used_memory") > 100_000_000);
+    // The topology names the target first. The slot counts as used again once the target serves it.
+    assert_eq!(call(&mut connect(node), &["STRLEN", "{t}0"]), "20000");
+    assert!(info(node, "used_memory") > 100_000_000, "{}", node.ask(&["INFO", "memory"]).text());
     check_within_limit(node);
 }
 
