@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::channel_frames::{ChannelFrame, ChannelId, Piece};
 use super::errors::LinkError;
 use super::link::Link;
+use crate::ledger::{Ledger, signed};
 
 /// The largest message: a reply of 1 GiB that follows another 1 GiB of replies, plus slack.
 pub const CHANNEL_BYTES_MAX: usize = (2 << 30) + (64 << 20);
@@ -25,6 +26,8 @@ const CHANNEL_COUNT_MAX: usize = 1 << 18;
 const UNREAD_COUNT_MAX: usize = 16;
 /// Pieces of a message that are joined before yielding to other tasks.
 const JOINED_COUNT_MAX: usize = 8;
+/// From this feature level on, a peer asks for room before it sends a large call.
+const ANNOUNCING_LEVEL: u16 = 5;
 
 /// One end of a channel. Dropping it closes the channel.
 #[derive(Debug)]
@@ -222,7 +225,11 @@ impl Link {
     }
 
     /// Handles a received frame. Returns the new channel if the frame opens one.
-    pub fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
+    pub(super) fn receive_on_channel(
+        self: &Arc<Self>,
+        frame: ChannelFrame,
+        ledger: &Ledger,
+    ) -> Result<Option<Channel>, LinkError> {
         let (id, mut state) = (frame.channel, self.channels.state.lock());
         let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
         match frame.piece {
@@ -237,7 +244,10 @@ impl Link {
             Piece::Last | Piece::More => {
                 // The local end of the channel may have been dropped meanwhile.
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
-                if !inbox.take_in(frame) {
+                // § An unannounced call is cut off once there is no room to join its pieces.
+                let is_unannounced = inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(ANNOUNCING_LEVEL);
+                let lacks_room = || signed(inbox.partial_bytes as u64) > ledger.measure().last_room_bytes();
+                if (is_unannounced && lacks_room()) || !inbox.take_in(frame) {
                     state.inboxes.remove(&id);
                     refuse();
                 }

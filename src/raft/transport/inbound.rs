@@ -154,7 +154,8 @@ impl<'a> Inbound<'a> {
             Kind::Hint => self.shared.receiver.hint(self.peer.node, body),
             Kind::Ask => return self.ask(header.request, body),
             Kind::Channel => {
-                if let Some(channel) = self.link.receive_on_channel(ChannelFrame::decode(header.request, body)?)? {
+                let frame = ChannelFrame::decode(header.request, body)?;
+                if let Some(channel) = self.link.receive_on_channel(frame, self.shared.ledger())? {
                     // If too many channels are waiting to be accepted, this one is dropped, which closes it.
                     let _ = self.shared.opened_channels.0.try_send(channel);
                 }
