@@ -26,6 +26,7 @@ use super::errors::{CallError, Refusal};
 use super::frame::{Header, Kind};
 use super::lanes::Body;
 use super::link::Link;
+use super::receive_live::DEMAND_LEVEL;
 use super::registry::Registered;
 use super::source::Source;
 use super::{pace, send_snapshot, side_links};
@@ -34,6 +35,7 @@ use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::ledger::Ledger;
 use crate::planted::{self, Bug};
 use crate::raft::lease::{Acks, Hold, Progress};
+use crate::raft::level::known_level;
 use crate::raft::log::Disk;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{Member, TypeConfig, Vote};
@@ -202,7 +204,7 @@ impl PeerNetwork {
                 // § This acknowledges no entry. openraft uses a heartbeat's answer only for its timing.
                 return Ok(Ok(None));
             }
-            if matches!(answer, Err(CallError::Refused(Refusal::NoTransfer))) {
+            if matches!(answer, Err(CallError::Refused(Refusal::NoTransfer))) && known_level() >= DEMAND_LEVEL {
                 self.meet_demand(Vote { leader_id: leader, committed: true }, sent, begins);
             }
             let result: AppendResult = answer.map_err(unreachable)?;

@@ -22,7 +22,7 @@ use crate::raft::snapshot::{InMemory, LiveReplica, SnapshotFile};
 use crate::raft::types::{SnapshotMeta, TypeConfig};
 
 /// From this feature level on, every leader sends a snapshot to a replica that demands one.
-const DEMAND_LEVEL: u16 = 5;
+pub(super) const DEMAND_LEVEL: u16 = 5;
 /// How often a whole copy from a deposed leader looks for the next leader.
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 
