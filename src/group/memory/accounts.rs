@@ -145,6 +145,8 @@ impl MemoryAccounts {
 
     /// This node's answer to the leader of these groups.
     pub(crate) fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
+        // § A stalled replica leaves no memory free, so the other replicas would stop their groups' writes for good.
+        let applications = if self.catch_up.is_stalled() { &[] } else { applications };
         let (mut books, mut groups) = (self.books.lock(), Vec::new());
         for (group, application) in applications {
             if books.accounts.get(group).is_some_and(|(account, _)| account.keeps_up_with(application.applied_index)) {

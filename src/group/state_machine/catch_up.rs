@@ -128,6 +128,11 @@ impl CatchUp {
         is_unsized || self.states().iter().any(|state| !state.has_replayed() || state.room.uncounted.lock().is_some())
     }
 
+    /// Whether a replica has used up the node's memory, and waits for more with no end in sight.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.states().iter().any(|one| one.room.is_stalled.load(Relaxed) || one.progress.stalled_load_bytes().is_some())
+    }
+
     /// A replica that has long waited for memory, and the limit that it needs.
     pub(crate) fn needed_limit(&self) -> Option<(GroupId, u64)> {
         self.states()

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::group::state_machine::catch_up::{CatchUp, Course};
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
-use crate::group::state_machine::stall::LoadedFile;
+use crate::group::state_machine::stall::{LoadedFile, STALL_MIN};
 use crate::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use crate::planted::{self, Bug};
 use crate::platform;
@@ -55,6 +55,8 @@ pub(crate) struct ApplyRoom {
     turnover_bytes: AtomicU64,
     /// 0 unless a wait has lasted.
     needed_limit_bytes: AtomicU64,
+    /// The wait has lasted for `STALL_MIN`.
+    pub(super) is_stalled: AtomicBool,
     is_ended: AtomicBool,
 }
 
@@ -246,6 +248,7 @@ impl GroupState {
             self.progress.set_short_of_memory(true);
             if began.elapsed() >= LASTING_MIN {
                 self.report_need(bytes);
+                room.is_stalled.store(began.elapsed() >= STALL_MIN, Relaxed);
             }
             if thread == Thread::Loader {
                 self.note_load_waits(began.elapsed())?;
@@ -263,6 +266,7 @@ impl GroupState {
     /// Returns whether the wait had lasted.
     pub(super) fn end_wait_for_room(&self) -> bool {
         self.progress.set_short_of_memory(false);
+        self.room.is_stalled.store(false, Relaxed);
         self.room.needed_limit_bytes.swap(0, Relaxed) > 0
     }
 

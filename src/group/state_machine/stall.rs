@@ -21,7 +21,7 @@ use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{PublishError, SnapshotFiles};
 
 /// A shorter wait is not worth a transfer.
-const STALL_MIN: Duration = Duration::from_secs(3);
+pub(super) const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// The snapshot file that is being loaded.
 #[derive(Debug, Clone, Copy, Default)]

@@ -179,7 +179,11 @@ impl Incoming {
     }
 
     async fn run(mut self, request: u64) {
-        if self.registered.stalled_load_bytes().is_some_and(|bytes| self.begin.len >= bytes - bytes / SMALLER_PART) {
+        // openraft would not install a snapshot that is no newer, and would answer only after the stalled load.
+        if let Some(bytes) = self.registered.stalled_load_bytes()
+            && (self.begin.len >= bytes - bytes / SMALLER_PART
+                || self.begin.meta.last_log_id <= self.registered.port.last_log_id())
+        {
             return self.link.refuse(request, Refusal::NoTransfer);
         }
         let Some(file) = self.create_file(request).await else { return };

@@ -208,12 +208,9 @@ fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_
     node.kill();
     node.start();
     await_reply(node, "HGET d:7 n", "7");
-    let client = &mut connect(node);
-    let is_suspended = || {
-        check(client, &[("SET other 1", "OK")]);
-        say(client, "FT.INFO i").ends_with(" suspended 1")
-    };
-    eventually(LONG_WAIT, || node.log(), is_suspended);
+    await_reply(node, "FT.INFO i", "index_name");
+    assert!(say(&mut connect(node), "FT.INFO i").ends_with(" suspended 1"));
+    check(&mut connect(node), &[("SET other 1", "OK")]);
     check_alive(node);
 }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
+use crate::harness::copies::field;
 use crate::harness::flags::AT_EASE;
 use crate::harness::queries::{call, peak_memory_mib, say, wait_for_page, wait_ready};
 use crate::harness::requests::{check, connect};
@@ -143,6 +144,7 @@ fn check_takes_a_smaller_snapshot(leave: fn(&Node, &mut Node)) {
     start_within(follower, 64);
     await_shortage(follower);
     write(leader, "DEL", "a", 10..600, 0);
+    eventually(LONG_WAIT, || follower.log(), || follower.ask_http("/readyz/node").contains(" 200 "));
     let digest = |node| say(node, "DEBUG DIGEST");
     eventually(LONG_WAIT, || follower.log(), || digest(leader) == digest(follower));
     check_ready(follower);
@@ -161,7 +163,8 @@ fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
 fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
     check_takes_a_smaller_snapshot(|leader, follower| {
         write(leader, "SET", "a", 0..600, 100_000);
-        eventually(LONG_WAIT, || follower.log(), || say(leader, "DEBUG DIGEST") == say(follower, "DEBUG DIGEST"));
+        let used_bytes = || field(&follower.ask(&["INFO"]).text(), "used_memory").parse::<u64>().unwrap();
+        eventually(LONG_WAIT, || follower.log(), || used_bytes() >= 60_000_000);
         take_snapshot(follower);
         follower.kill();
     });
