@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
+use crate::harness::flags::{PLAIN, STEADY};
 use crate::harness::{Cluster, Connection, Reply, encode, eventually};
 
 const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -187,7 +188,7 @@ fn padded_replies_stay_within_the_limit_of_clients() {
 
 #[test]
 fn a_full_cache_makes_room_for_large_writes_and_scripts_on_its_smallest_node() {
-    let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
+    let mut cluster = Cluster::prepare(3, &[PLAIN, STEADY, &["--maxmemory-policy", "allkeys-lru"]].concat());
     for (node, mib) in cluster.nodes.iter_mut().zip([400, 400, 160]) {
         node.cgroup = Some(Cgroup::new(mib));
         node.start();

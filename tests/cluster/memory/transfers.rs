@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::copies::field;
+use crate::harness::flags::STEADY;
 use crate::harness::launch::failpoints_of;
-use crate::harness::transfer::backed_up;
+use crate::harness::transfer::{keys_in, succeed};
 use crate::harness::{Cluster, Connection, LONG_WAIT, Node, encode, eventually};
 
 const LIMIT_MIB: usize = 160;
@@ -66,7 +67,7 @@ impl Writer {
 /// A full cache whose first node leads, and a writer to that node.
 fn full_cache(node_count: usize, flags: &[&str]) -> (Cluster, Writer) {
     let common = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru", "--cluster-enabled", "no"];
-    let mut cluster = Cluster::prepare(node_count, &[&common, flags].concat());
+    let mut cluster = Cluster::prepare(node_count, &[&common[..], STEADY, flags].concat());
     for node in &mut cluster.nodes {
         std::fs::create_dir(failpoints_of(node)).expect("a new directory");
         node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
@@ -230,8 +231,9 @@ fn a_backup_evicts_no_more_than_the_writes_beside_it() {
     // A cache that has just filled has yet to lower its capacity by its overhead.
     writer.during(VALUE_BYTES, || writer.await_writes(OVERFLOW_COUNT));
     let (evicted, written) = (info(node, "evicted_keys"), writer.count());
-    let keys = writer.during(VALUE_BYTES, || backed_up(&cluster));
+    writer.during(VALUE_BYTES, || succeed(&cluster, &["backup", "backup.rdb"]));
     let (more_evicted, more_written) = (info(node, "evicted_keys") - evicted, writer.count() - written);
+    let keys = keys_in(&std::fs::read(cluster.directory().join("backup.rdb")).unwrap());
     // Evictions come in batches, and the capacity follows the node's overhead.
     let slack = (written - evicted) / 20;
     assert!(more_written > 0 && more_evicted <= more_written + slack, "{more_evicted} for {more_written}");

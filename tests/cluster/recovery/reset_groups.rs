@@ -3,7 +3,7 @@
 use kvorum::slot::KeySlot;
 
 use crate::harness::flags::AT_EASE;
-use crate::harness::membership::{address, operate, status};
+use crate::harness::membership::{address, homes, operate, status, wait_spread};
 use crate::harness::queries::{say, wait_ready};
 use crate::harness::{Cluster, LIMIT, Node, eventually, eventually_with_backoff};
 
@@ -14,6 +14,24 @@ fn start(count: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(count, &[&AT_EASE[..], flags].concat());
     cluster.nodes.sort_by_key(|node| node.port);
     cluster.nodes.iter().for_each(wait_ready);
+    cluster
+}
+
+/// Five nodes whose replicas are evened out. The first two are a majority of group 1, and of no other group.
+fn start_five() -> Cluster {
+    let mut cluster = start(5, &["--groups", "3"]);
+    let nodes: Vec<&Node> = cluster.nodes.iter().collect();
+    nodes.iter().for_each(|node| wait_spread(node, &nodes, &[1, 2, 2, 2, 2]));
+    let mut voters: [Vec<String>; 3] = Default::default();
+    let are_known = || {
+        voters = [1, 2, 3].map(|group| homes(nodes[0], group, true));
+        voters.iter().all(|group| group.len() == 3)
+    };
+    eventually_with_backoff(LIMIT, || status(nodes[0]).to_string(), are_known);
+    let pairs = [[0, 1], [0, 2], [1, 2]].map(|pair| pair.map(|index: usize| voters[0][index].clone()));
+    let is_shared = |pair: &[String; 2]| voters[1..].iter().any(|group| pair.iter().all(|home| group.contains(home)));
+    let pair = pairs.into_iter().find(|pair| !is_shared(pair)).expect("two nodes share only group 1");
+    cluster.nodes.sort_by_key(|node| pair.iter().position(|home| *home == address(node)).unwrap_or(2));
     cluster
 }
 
@@ -38,14 +56,13 @@ fn preview(node: &Node) -> String {
 
 #[test]
 fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
-    let mut cluster = start(5, &["--groups", "3"]);
+    let mut cluster = start_five();
     let [lost, leaving, arriving, kept] = [0, 1, 400, 1000].map(key_in);
     [&lost, &leaving, &arriving, &kept].iter().for_each(|key| expect(&cluster, &["SET", key, "old"], "OK"));
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     let (asked, dead) = (&cluster.nodes[4], [0, 1].map(|index| address(&cluster.nodes[index])));
 
     let told = preview(asked);
-    // On a slow machine the scheduler has had the time to move the third replica.
     let line = |up: &Node| format!("Slots: 0-340. Up: {}. Missing: {}.\nNothing", address(up), dead.join(", "));
     assert!(cluster.nodes[2..].iter().any(|up| told.contains(&line(up))), "{told}");
     assert!(told.contains("kvorum backup FILE --data-dir DIR --slots 0-340\n"), "{told}");
@@ -84,7 +101,7 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
 
 #[test]
 fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_contact() {
-    let (mut cluster, key) = (start(5, &["--groups", "3"]), key_in(0));
+    let (mut cluster, key) = (start_five(), key_in(0));
     expect(&cluster, &["SET", &key, "old"], "OK");
     // A paused node loses its links and keeps its port.
     cluster.nodes[0].signal("STOP");

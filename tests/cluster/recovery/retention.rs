@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kvorum::cluster::ClusterStatus;
 
+use crate::harness::flags::STEADY;
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::{Cluster, Node, Reply, encode, eventually};
 
@@ -256,7 +257,7 @@ fn a_follower_that_stands_still_does_not_make_the_leader_keep_the_log() {
 /// Its clients would wait until it has applied its log.
 #[test]
 fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
-    let mut cluster = Cluster::start(3, &["--groups", "1"]);
+    let mut cluster = Cluster::start(3, &[STEADY, &["--groups", "1"]].concat());
     let preferred = cluster.leader_of("{t}");
     let mut connection = cluster.nodes[preferred].connect();
     // So much is replayed for a second, and is not so much that there is a snapshot of it.
@@ -268,6 +269,10 @@ fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
     }
     cluster.nodes[preferred].kill();
     let leader = cluster.leader_of("{t}");
+    // The other heir must not be late as well.
+    let other = 3 - preferred - leader;
+    let written = applied(&cluster.nodes[leader]).expect("it leads");
+    eventually(CATCH_UP_WAIT, || cluster.nodes[other].log(), || applied(&cluster.nodes[other]) >= Some(written));
     cluster.nodes[preferred].start();
     let answer = || cluster.nodes[preferred].ask_http("/readyz");
     let applies = || {
@@ -277,7 +282,6 @@ fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
     };
     eventually(Duration::from_secs(60), || format!("it applies its log: {}", answer()), applies);
     assert_eq!(cluster.nodes[leader].stop(), Some(0));
-    let other = 3 - preferred - leader;
     let is_served = |node: &Node| matches!(node.ask(&["GET", "{t}0"]), Reply::Bulk(_));
     assert!(is_served(&cluster.nodes[other]), "{}", cluster.nodes[other].log());
 }
