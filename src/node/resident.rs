@@ -50,7 +50,10 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
                 if !running.advance(&shared, if is_pressed { running.pace_if_pressed } else { Pace::Gentle }).await {
                     release_free_memory(&workers).await;
                     replicas.refresh_memory();
-                    ledger.note_pass(freed_bytes(&shared).saturating_sub(running.freed_bytes_before));
+                    // Keys that wait to be freed, as after a flush, are no lasting overhead.
+                    let is_freeing = replicas.groups().iter().any(|group| group.keyspace().unfreed_count() > 0);
+                    let freed_bytes = freed_bytes(&shared).saturating_sub(running.freed_bytes_before);
+                    ledger.note_pass(if is_freeing { u64::MAX } else { freed_bytes });
                     policy.note_pass(read(&shared), Instant::now());
                     pass = None;
                 }
