@@ -396,12 +396,11 @@ pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
     growing_reply_bytes_max(&Reply::default(), shared)
 }
 
-/// The same for a metered reply, which is copied again only if it holds large values.
+/// The same for a reply under way. Its meter bounds its memory, unless large values have yet to be copied in.
 pub(crate) fn growing_reply_bytes_max(reply: &Reply, shared: &Shared) -> usize {
-    let built_bytes = if reply.first_large().is_none() { reply.len() } else { 0 };
     let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
-    // A buffer is copied as it grows.
-    let left = left.min(built_bytes + shared.clients.budget.room.spare_bytes() / 2);
+    let is_copied = reply.meter().is_none() || reply.first_large().is_some();
+    let left = if is_copied { left.min(shared.clients.budget.room.spare_bytes() / 2) } else { left };
     left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 
