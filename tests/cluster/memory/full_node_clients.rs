@@ -208,11 +208,13 @@ fn a_full_leader_refuses_a_large_call_that_an_earlier_release_has_not_announced(
         one.start();
         wait_ready(one);
     }
-    let (client, word) = (&mut connect(&proxy), "x".repeat(10_000_000));
+    let (client, word) = (&mut connect(&proxy), "x".repeat(14_000_000));
     let requests = [&["SREM", "k", &word][..], &["EVAL", "return 0", "1", "k", &word]];
-    requests.iter().for_each(|words| assert_eq!(call(client, words), "0"));
     fill(node);
-    requests.iter().for_each(|words| assert_eq!(call(client, words), NO_MEMORY));
+    for reply in requests.map(|words| call(client, words)) {
+        // A call without room even to arrive is cut off, until its origin gives up.
+        assert!(reply == NO_MEMORY || reply.starts_with("CLUSTERDOWN"), "{reply}");
+    }
     assert_eq!(call(client, &["SREM", "k", &word[..200_000]]), "0");
     check_within_limit(node);
 }

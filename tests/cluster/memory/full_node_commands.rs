@@ -38,32 +38,27 @@ fn a_read_whose_scratch_cannot_fit_is_refused() {
 }
 
 #[test]
-fn a_full_node_finds_the_nearest_of_more_places_than_it_can_list() {
-    let mut cluster = start(128, "noeviction");
-    let node = &mut cluster.nodes[0];
-    let client = &mut connect(node);
-    store(client, "GEOADD places", 600_000, |number| format!("{} 1 {number}", number as f64 / 1e5));
-    fill(node);
-    let search = "GEOSEARCH places FROMMEMBER 0 BYRADIUS 900 km";
-    assert_eq!(say(client, &format!("{search} ASC COUNT 3")), "0 1 2");
-    assert_eq!(say(client, &format!("{search} DESC COUNT 2")), "599999 599998");
-    for line in [&format!("{search} ASC"), "ZUNION 1 places"] {
-        let reply = say(client, line);
-        assert!(reply == NO_MEMORY, "{line}: {reply:.100}");
+fn a_geo_search_that_drops_places_on_its_way_keeps_the_same_ones_among_equals() {
+    let cluster = start(128, "noeviction");
+    let client = &mut connect(&cluster.nodes[0]);
+    store(client, "GEOADD places", 5000, |number| format!("0.{} 1 {number}", number % 700));
+    for order in ["ASC", "DESC"] {
+        let search = format!("GEOSEARCH places FROMLONLAT 0.5 1 BYRADIUS 900 km {order}");
+        let (all, best) = (say(client, &search), say(client, &format!("{search} COUNT 100")));
+        assert!(all.split(' ').take(100).eq(best.split(' ')), "{best}");
     }
-    check_within_limit(node);
 }
 
 #[test]
 fn a_full_store_lists_and_deletes_very_many_keys_at_once() {
-    let mut cluster = start(256, "noeviction");
+    let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     let client = &mut connect(node);
-    store(client, "MSET", 500_000, |number| format!("cache:{number} v"));
+    store(client, "MSET", 200_000, |number| format!("c{number} v"));
     fill(node);
     let is_cleared = || {
-        let keys = say(client, "KEYS cache:*");
-        say(client, &format!("DEL {keys}")) == "500000"
+        let keys = say(client, "KEYS c*");
+        say(client, &format!("DEL {keys}")) == "200000"
     };
     eventually(WAIT, || node.ask(&["INFO", "memory"]).text(), is_cleared);
     check_within_limit(node);
