@@ -208,9 +208,9 @@ fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_
     node.kill();
     node.start();
     await_reply(node, "HGET d:7 n", "7");
-    await_reply(node, "FT.INFO i", "index_name");
-    assert!(say(&mut connect(node), "FT.INFO i").ends_with(" suspended 1"));
-    check(&mut connect(node), &[("SET other 1", "OK")]);
+    assert!(node.log().contains("a search index stays suspended"), "{}", node.log());
+    check(&mut connect(node), &[("SET other 1", "OK"); 100]);
+    await_reply(node, COUNT, SUSPENDED);
     check_alive(node);
 }
 

@@ -171,7 +171,9 @@ fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entrie
 #[test]
 #[cfg(debug_assertions)]
 fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
-    check_refill_outlasts_its_leader(0);
+    if crate::harness::length::is_long() {
+        check_refill_outlasts_its_leader(0);
+    }
 }
 
 /// `earlier_count` writes of 500 KB come before those that the follower misses.
