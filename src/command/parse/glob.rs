@@ -59,6 +59,7 @@ fn matches_by(pattern: &[u8], string: &[u8], steps: &mut usize, fold: impl Fn(u8
     }
 }
 
+#[inline]
 fn take(steps: &mut usize, count: usize) -> Result<(), WireError> {
     let Some(left) = steps.checked_sub(count) else { return Err(WireError::PatternTooSlow) };
     *steps = left;
@@ -66,6 +67,7 @@ fn take(steps: &mut usize, count: usize) -> Result<(), WireError> {
 }
 
 /// Whether the pattern's first element matches `byte`, and the element's length.
+#[inline]
 fn match_one(pattern: &[u8], byte: u8, fold: &impl Fn(u8) -> u8) -> (bool, usize) {
     match pattern {
         [] => (false, 0),
