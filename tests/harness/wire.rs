@@ -66,6 +66,11 @@ impl Connection {
 
     /// Whether the other side has closed it, as far as is known here.
     pub fn is_closed(&self) -> bool {
+        self.is_readable()
+    }
+
+    /// Whether the socket has bytes, or has ended.
+    pub fn is_readable(&self) -> bool {
         let stream = self.stream.get_ref();
         stream.set_nonblocking(true).expect("an open socket");
         let seen = stream.peek(&mut [0]);

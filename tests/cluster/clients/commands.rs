@@ -493,7 +493,10 @@ fn many_clients_that_compare_large_values_take_the_memory_of_two() {
     let before = resident(node);
     let mut clients: Vec<Connection> = (0..40).map(|_| node.connect()).collect();
     clients.iter_mut().for_each(|client| client.send(&["LCS", "large", "large", "LEN"]).expect("sends"));
-    for client in &mut clients {
+    while !clients.is_empty() {
+        // They are served in any order.
+        eventually(Duration::from_secs(10), || node.log(), || clients.iter().any(Connection::is_readable));
+        let mut client = clients.swap_remove(clients.iter().position(Connection::is_readable).unwrap());
         assert_eq!(client.receive().expect("answers"), Reply::Integer(4_000));
         // What was freed may stay with the node for a moment.
         assert!(resident(node) < before + 1_000, "{} MB, {before} before", resident(node));

@@ -171,9 +171,7 @@ fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entrie
 #[test]
 #[cfg(debug_assertions)]
 fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
-    if crate::harness::length::is_long() {
-        check_refill_outlasts_its_leader(0);
-    }
+    check_refill_outlasts_its_leader(0);
 }
 
 /// `earlier_count` writes of 500 KB come before those that the follower misses.
@@ -202,7 +200,11 @@ fn check_refill_outlasts_its_leader(earlier_count: usize) {
         || follower.log(),
         || {
             membership::take_leadership(leader);
+            // The socket of a paused follower could hold all the entries.
+            let lost_count = || leader.log().matches("peer disconnected").count();
+            let before = lost_count();
             follower.signal("STOP");
+            eventually(LONG_WAIT, || leader.log(), || lost_count() > before);
             write(14);
             follower.signal("CONT");
             holds_within(std::time::Duration::from_secs(8), || halt.with_extension("reached").exists())
