@@ -15,8 +15,9 @@ use crate::protocol::{Args, OwnedArgs};
 use crate::server::client::Session;
 use crate::server::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::server::per_group::asking::ask_each;
+use crate::server::per_group::keyed::Merge;
 use crate::server::per_group::question::{Covered, decode_answer};
-use crate::server::state::Shared;
+use crate::server::state::{Shared, Use};
 use crate::slot::SlotSet;
 
 /// Why a write has not covered all its slots.
@@ -87,6 +88,10 @@ async fn gather<T: DeserializeOwned>(
         let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
         let (mut refusal, before) = (None, left);
         for (group, outcome) in ask_each(shared, session, questions, is_write, retry.deadline).await {
+            // Decoding copies an answer. Queries have their own room, and the other answers are small.
+            if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, Merge::of(row)) {
+                shared.clients.budget.admit_copies(reply.len(), Use::Other).await.map_err(WriteError::Refused)?;
+            }
             match outcome {
                 Attempt::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
                     Ok(part) if part.slots.is_empty() => (),

@@ -17,7 +17,7 @@ use crate::server::client::{Session, compute_reply};
 use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
 use crate::server::per_group::reads::{ReadAllError, read_leading};
-use crate::server::state::Shared;
+use crate::server::state::{Shared, Use};
 use crate::slot::{KeySlot, SlotSet};
 
 /// How the replies of a command's parts are merged.
@@ -94,10 +94,17 @@ impl Merge {
 
     /// The words of the same command with only the keys of these slots.
     pub fn part<'a>(self, args: &Args<'a>, slots: &SlotSet) -> Vec<&'a [u8]> {
-        let words: Vec<&[u8]> = args.iter().collect();
-        let (keyed, path) = words[1..].split_at(words.len() - 1 - usize::from(self == Self::ValuesAtPath));
-        let kept = keyed.chunks(self.words_per_key()).filter(|words| slots.contains_key(words[0]));
-        words[..1].iter().chain(kept.flatten()).chain(path).copied().collect()
+        let (keyed_end, width) = (args.len() - usize::from(self == Self::ValuesAtPath), self.words_per_key());
+        let kept = (1..keyed_end).step_by(width).filter(|key| slots.contains_key(&args[*key]));
+        let places = (0..1).chain(kept.flat_map(|key| key..key + width)).chain(keyed_end..args.len());
+        places.filter_map(|place| args.get(place)).collect()
+    }
+
+    /// Waits for room for the parts of a command: a copy of its words, and the lists from which they are built.
+    pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), WireError> {
+        let purpose = if matches!(row.run, Run::Read(_)) { Use::Other } else { Use::Write };
+        // The request's own grant for its op or call is settled by now, and no longer keeps that memory free.
+        shared.clients.budget.admit_copies(2 * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
     }
 }
 
@@ -112,8 +119,13 @@ pub(super) async fn run_command(
 ) -> Result<Covered<Bytes>, Failure> {
     let row = command::table::resolve(args)?;
     let slots = owned_among(wanted, group);
-    let part = OwnedArgs::from_words(&Merge::of(row).ok_or(WireError::Misunderstood)?.part(args, &slots));
-    let args = part.args();
+    let (merge, part) = (Merge::of(row).ok_or(WireError::Misunderstood)?, &mut None);
+    let args = if command::keys_of(row, args).all(|key| slots.contains_key(key)) {
+        *args
+    } else {
+        Merge::admit_parts(row, args, shared).await?;
+        part.insert(OwnedArgs::from_words(&merge.part(args, &slots))).args()
+    };
     if !row.accepts(args.len()) {
         // The group owns none of the keys any more.
         return Err(Failure::NotDone);
@@ -127,7 +139,10 @@ pub(super) async fn run_command(
     shared.replication.routes.slot_requests().note(key_slot.slot(), 1);
     let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
     let reply = if matches!(row.run, Run::Read(_)) {
-        read(shared, session, group, target, &args).await?
+        let reply = read(shared, session, group, target, &args).await?;
+        // Encoding the answer copies it twice.
+        shared.clients.budget.admit_copies(2 * reply.len(), Use::Other).await?;
+        reply
     } else {
         let chunk = plan_write(shared, session, group, target, &args).await?;
         submit_write(session, group, chunk, &slots).await?
@@ -176,7 +191,11 @@ async fn read(
         // § A tracked key is registered before it is read.
         cueing.iter().flat_map(|cueing| cueing.cues(target.row, args, database)).for_each(|cue| group.report_cue(cue));
         let mut reply = Reply::new(protocol);
+        reply.set_meter(shared.clients.budget.room.replies.clone());
         let outcome = target.read(args, group.keyspace(), database, Time { marking, ..group.time() }, &mut reply);
+        if !reply.end_meter(0) {
+            WireError::NoMemoryLeft.reply(&mut reply);
+        }
         (outcome, reply)
     };
     let mut chunk = group.new_chunk(protocol).in_database(database);
@@ -185,7 +204,7 @@ async fn read(
             return Err(WireError::ReplyTooLarge.into());
         }
         (Some(ReadOutcome::Done), mut reply) => {
-            let _grant = session.client.account.admit(reply.total_len(), 2).await.ok_or(WireError::NoMemoryLeft)?;
+            let _grant = session.client.account.admit(reply.total_len(), 1).await.ok_or(WireError::NoMemoryLeft)?;
             return Ok(reply.take());
         }
         (Some(ReadOutcome::Compute(job)), _) => return compute(shared, session, job).await,

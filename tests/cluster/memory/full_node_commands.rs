@@ -1,7 +1,7 @@
 //! Single commands that need much memory beside their replies, on a full node in a cgroup of its own.
 
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, start};
-use crate::harness::cgroup::check_within_limit;
+use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::requests::say;
 use crate::harness::{Connection, eventually};
 
@@ -61,5 +61,20 @@ fn a_full_store_lists_and_deletes_very_many_keys_at_once() {
         say(client, &format!("DEL {keys}")) == "200000"
     };
     eventually(WAIT, || node.ask(&["INFO", "memory"]).text(), is_cleared);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_read_that_is_split_among_groups_is_answered_or_refused_within_the_limit() {
+    let mut cluster = start_limited(1, 128, &["--cluster-enabled", "no", "--storage", "memory", "--groups", "3"]);
+    let node = &mut cluster.nodes[0];
+    let client = &mut connect(node);
+    store(client, "MSET", 1000, |number| format!("k{number} {}", "v".repeat(999)));
+    fill(node);
+    let keys: String = (0..1000).map(|number| format!(" k{number}")).collect();
+    for megabytes in [1, 15, 60] {
+        let reply = say(client, &format!("MGET{}", keys.repeat(megabytes)));
+        assert!(reply.len() + 1 == megabytes * 1_000_000 || (megabytes > 1 && reply == NO_MEMORY), "{reply:.100}");
+    }
     check_within_limit(node);
 }

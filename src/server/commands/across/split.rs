@@ -8,6 +8,7 @@ use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
+use crate::server::state::Use;
 use crate::slot::{KeySlot, SlotSet};
 
 /// Answers a command that has a [`Merge`], with any number of groups.
@@ -34,6 +35,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }
+    Merge::admit_parts(row, args, context.shared).await.map_err(WriteError::Refused)?;
     let slots = command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
@@ -48,10 +50,16 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
         Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
         Merge::Samples => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
         Merge::Values | Merge::ValuesAtPath => {
+            let bytes = total_bytes(&parts).min(REPLY_BYTES_MAX) + size_of::<&[u8]>() * args.len();
+            context.shared.clients.budget.admit_copies(bytes, Use::Other).await.map_err(WriteError::Refused)?;
             merge_values(&keys(), &parts, context.reply).map_err(WriteError::Refused)?;
         }
     }
     Ok(())
+}
+
+fn total_bytes(parts: &[Covered<Bytes>]) -> usize {
+    parts.iter().map(|part| part.value.len()).sum()
 }
 
 fn sum(parts: &[Covered<Bytes>]) -> Option<i64> {
@@ -60,12 +68,13 @@ fn sum(parts: &[Covered<Bytes>]) -> Option<i64> {
 
 /// Each part is an array with the values of its own keys, in their order. They are put back into the order of `keys`.
 fn merge_values(keys: &[&[u8]], parts: &[Covered<Bytes>], reply: &mut Reply) -> Result<(), WireError> {
-    if parts.iter().map(|part| part.value.len()).sum::<usize>() > REPLY_BYTES_MAX {
+    if total_bytes(parts) > REPLY_BYTES_MAX {
         return Err(WireError::ReplyTooLarge);
     }
     let behind_header = |array: &[u8]| line_length(array).ok_or(WireError::Misunderstood);
     let mut offsets = parts.iter().map(|part| behind_header(&part.value)).collect::<Result<Vec<_>, _>>()?;
     reply.array(keys.len());
+    reply.buffer_mut().reserve(total_bytes(parts));
     for key in keys {
         let slot = KeySlot::of_key(key).slot();
         let part = parts.iter().position(|part| part.slots.contains(slot)).expect("every slot was covered");

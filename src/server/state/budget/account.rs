@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::collections::CollectTree;
+use crate::command::WireError;
 use crate::config::{ConfigTable, EvictionPolicy};
 use crate::ledger::{CountedConnection, Grant, Ledger};
 use crate::protocol::Replies;
@@ -169,8 +170,16 @@ impl Budget {
         self.room.resize(&mut grant, bytes as u64, self.allowed(purpose)).await.then_some(grant)
     }
 
-    /// The same for the reply of a write. § Pops are how a full node is emptied, so they leave no margin, and use a
-    /// part of the reserve if waiting has not helped.
+    /// Like [`Self::grant`], for copies that the caller makes at once. Small ones may use the reserve.
+    pub(crate) async fn admit_copies(&self, bytes: usize, purpose: Use) -> Result<(), WireError> {
+        let is_admitted = bytes < ADMITTED_BYTES_MIN
+            || Box::pin(self.grant(bytes, purpose)).await.is_some()
+            || (bytes as u64 <= self.room.least_bytes() && !self.room.is_endangered_by(bytes));
+        if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
+    }
+
+    /// Like [`Self::grant`], for the reply of a write. § Pops are how a full node is emptied, so they leave no
+    /// margin, and use a part of the reserve if waiting has not helped.
     pub(crate) async fn grant_listed(&self, bytes: usize) -> Option<Grant> {
         let mut grant = self.room.new_grant();
         if grant.try_resize(bytes as u64) {
