@@ -26,6 +26,9 @@ use crate::slot::KeySlot;
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
 /// How much of a script is searched for its flags during a pause. A script with a longer first line waits.
 const SHEBANG_BYTES_MAX: usize = 1024;
+/// With so many words, a request is checked by `lacks_room_for_words`, at this size for each.
+const MANY_WORDS_MIN: usize = 1024;
+const WORD_BYTES: usize = 128;
 
 /// A request for keys that this node's replica of a group answers.
 #[derive(Debug)]
@@ -104,6 +107,9 @@ pub fn dispatch(
     {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
+    if args.len() >= MANY_WORDS_MIN && lacks_room_for_words(row, args, shared) {
+        return Dispatch::Refused { row: Some(row), error: WireError::NoMemoryLeft };
+    }
     if let Some(transaction) = &session.transaction {
         return dispatch_in_transaction(row, args, transaction, paused, shared);
     }
@@ -113,6 +119,14 @@ pub fn dispatch(
         return hold_back(row, args, shared, session);
     }
     dispatch_row(row, args, shared, session, spare)
+}
+
+/// Ops, reads and scripts have bounds and meters. Other commands list their words, as watches, waiters or a reply.
+#[cold]
+fn lacks_room_for_words(row: &Row, args: &Args<'_>, shared: &Shared) -> bool {
+    let is_local = matches!(row.run, Run::Node(command) if !matches!(command, NodeCommand::Eval(_)));
+    let bytes = args.span() + WORD_BYTES * args.len();
+    (is_local || may_block(row, args)) && shared.clients.budget.room.is_endangered_by(bytes)
 }
 
 /// What clients send to set up a connection. § Nothing that is stored, because a load that fails is discarded.

@@ -29,6 +29,7 @@ fn a_read_whose_scratch_cannot_fit_is_refused() {
         "SORT_RO list ALPHA LIMIT 0 1",
         "SORT_RO short BY * ALPHA LIMIT 0 1",
         "MULTI ; DEL short ; LCS text text LEN ; EXEC",
+        &format!("COMMAND GETKEYSANDFLAGS DEL{}", " k".repeat(500_000)),
     ] {
         let reply = say(client, line);
         assert!(reply.ends_with(NO_MEMORY), "{line}: {reply:.100}");
