@@ -20,6 +20,8 @@ const UNUSED_BYTES_MAX: usize = HUGE_PAGE_BYTES / 64;
 const MAPPING_BYTES_MIN: usize = 128 << 20;
 /// Where single ranges cannot be asked for, a process of this size leaves the choice to the kernel.
 const KERNEL_CHOOSES_BYTES_MIN: u64 = 512 << 20;
+/// The resident size is steady if it has changed by less than this part since the last call.
+const STEADY_PART: u64 = 32;
 
 /// Stops the kernel from choosing huge pages. Call it before the process allocates much.
 pub fn disable_automatic_huge_pages() {
@@ -37,6 +39,8 @@ pub struct HugePages {
     collapsed: BTreeSet<usize>,
     /// The resident size at which the last sweep began.
     swept_bytes: u64,
+    /// The resident size at the last call.
+    seen_bytes: u64,
 }
 
 impl HugePages {
@@ -46,13 +50,26 @@ impl HugePages {
         let is_allowed = setting("hpage_pmd_size").trim().parse() == Ok(HUGE_PAGE_BYTES)
             && !setting("enabled").contains("[never]")
             && std::env::var_os("MIMALLOC_ALLOW_THP").is_none_or(|value| value != "0");
-        is_allowed.then(|| Self { can_collapse: true, next: 0, collapsed: BTreeSet::new(), swept_bytes: 0 })
+        is_allowed.then(|| Self {
+            can_collapse: true,
+            next: 0,
+            collapsed: BTreeSet::new(),
+            swept_bytes: 0,
+            seen_bytes: 0,
+        })
     }
 
     /// Sweeps for about `time_max`, unless the resident size is what it was at the last sweep. Blocks.
     pub fn sweep(&mut self, resident_bytes: u64, time_max: Duration) {
         if !self.can_collapse {
             return kernel::set_huge_pages_disabled(resident_bytes < KERNEL_CHOOSES_BYTES_MIN);
+        }
+        // A range that is first touched or given back during a request can become a huge page too. The allocator does
+        // not know that its free part is resident, and so never returns it.
+        if resident_bytes.abs_diff(std::mem::replace(&mut self.seen_bytes, resident_bytes))
+            > resident_bytes / STEADY_PART
+        {
+            return;
         }
         if self.next == 0 {
             if resident_bytes.abs_diff(self.swept_bytes) < HUGE_PAGE_BYTES as u64 / 2 {
