@@ -244,6 +244,8 @@ impl Connection<'_> {
         let bytes = announced + queued_bytes;
         let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
         let need = (needs_grant && !self.grant.covers(bytes)).then(|| {
+            // This may be the connection's first request.
+            self.session.refresh_permissions(self.shared);
             size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, self.shared)
         });
         let Session { client, notifications, .. } = &mut self.session;

@@ -79,3 +79,13 @@ fn a_read_that_is_split_among_groups_is_answered_or_refused_within_the_limit() {
     }
     check_within_limit(node);
 }
+
+#[test]
+fn a_full_cache_evicts_for_many_values_in_the_first_request_of_a_connection() {
+    let mut cluster = start(256, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    let pairs: String = (0..2200).map(|number| format!(" k{number} {}", "v".repeat(10_000))).collect();
+    assert_eq!(say(&mut connect(node), &format!("MSET{pairs}")), "OK");
+    check_within_limit(node);
+}

@@ -135,9 +135,11 @@ impl Room {
                 grant.evict_for(0);
                 return false;
             }
+            // Of a growing request's grant, half has arrived and counts in the charge too.
+            let wanted_bytes = bytes + grant.bytes() / 2;
             // What fits the working room only has to wait for other holders.
-            if evicts && bytes > balance.working_bytes / 2 {
-                grant.evict_for(bytes);
+            if evicts && wanted_bytes > balance.working_bytes / 2 {
+                grant.evict_for(wanted_bytes);
             }
             self.ledger.note_awaited();
             self.is_awaited.store(true, Relaxed);
