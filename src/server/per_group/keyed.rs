@@ -102,9 +102,9 @@ impl Merge {
 
     /// Waits for room for the parts of a command: a copy of its words, and the lists from which they are built.
     pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), WireError> {
-        let purpose = if matches!(row.run, Run::Read(_)) { Use::Other } else { Use::Write };
-        // The request's own grant for its op or call is settled by now, and no longer keeps that memory free.
-        shared.clients.budget.admit_copies(2 * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
+        let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
+        // The request's grant is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
+        shared.clients.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
     }
 }
 
