@@ -36,7 +36,7 @@ fn items(prefix: &str, count: usize) -> String {
 
 #[test]
 fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
-    let mut cluster = start(&[false, false, true], &[]);
+    let mut cluster = start(&[false, false, true], STEADY);
     let mut connection = cluster.nodes[0].connect();
     assert_eq!(call(&mut connection, "BF.RESERVE f 0.01 30000 EXPANSION 32768"), "OK");
     call(&mut connection, &format!("BF.MADD f {}", items("a", 31_000)));

@@ -99,7 +99,9 @@ fn check_full_and_equal(nodes: &mut [Node]) {
     for node in nodes {
         assert!(
             info(node, "used_memory") > (LIMIT_MIB << 20) / 3 && !node.log().contains("is reset"),
-            "{}",
+            "{} bytes in a capacity of {}\n{}",
+            info(node, "used_memory"),
+            info(node, "memory_capacity"),
             node.log()
         );
     }
