@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
-use crate::harness::flags::{PLAIN, STEADY};
 use crate::harness::{Cluster, Connection, Reply, encode, eventually};
 
 const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -36,7 +35,7 @@ fn items(prefix: &str, count: usize) -> String {
 
 #[test]
 fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
-    let mut cluster = start(&[false, false, true], STEADY);
+    let mut cluster = start(&[false, false, true], &[]);
     let mut connection = cluster.nodes[0].connect();
     assert_eq!(call(&mut connection, "BF.RESERVE f 0.01 30000 EXPANSION 32768"), "OK");
     call(&mut connection, &format!("BF.MADD f {}", items("a", 31_000)));
@@ -52,7 +51,7 @@ fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
         assert_eq!(call(&mut connection, request), NO_MEMORY, "{request:.30}");
         assert_eq!(call(&mut connection, "MULTI"), "OK");
         ["INCR n", request].iter().for_each(|queued| assert_eq!(call(&mut connection, queued), "QUEUED"));
-        assert_eq!(call(&mut connection, "EXEC"), NO_MEMORY, "{request:.30}");
+        assert_eq!(call(&mut connection, "EXEC"), NO_MEMORY, "{request:.30}\n{}", node.log_tail());
     }
     let script = "redis.call('INCR', 'n') return redis.call('BITOP', 'NOT', 'ones', 'zeros')";
     assert_eq!(connection.call(&["EVAL", script, "1", "n"]).expect("a reply").text(), NO_MEMORY);
@@ -188,7 +187,7 @@ fn padded_replies_stay_within_the_limit_of_clients() {
 
 #[test]
 fn a_full_cache_makes_room_for_large_writes_and_scripts_on_its_smallest_node() {
-    let mut cluster = Cluster::prepare(3, &[PLAIN, STEADY, &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
     for (node, mib) in cluster.nodes.iter_mut().zip([400, 400, 160]) {
         node.cgroup = Some(Cgroup::new(mib));
         node.start();

@@ -94,7 +94,7 @@ fn a_start_reads_neither_a_whole_segment_nor_a_large_entry_into_memory() {
 
 #[test]
 fn a_follower_that_was_away_waits_before_a_small_entry_with_a_large_result() {
-    let mut cluster = Cluster::start(3, &[&["--threads", "2", "--groups", "1"][..], &AT_EASE].concat());
+    let mut cluster = Cluster::start(3, &["--threads", "2", "--groups", "1"]);
     let leader = cluster.leader_of("a");
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
     follower.kill();

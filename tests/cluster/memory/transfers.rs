@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::copies::field;
-use crate::harness::flags::STEADY;
 use crate::harness::launch::failpoints_of;
 use crate::harness::transfer::{keys_in, succeed};
 use crate::harness::{Cluster, Connection, LONG_WAIT, Node, encode, eventually};
@@ -67,7 +66,7 @@ impl Writer {
 /// A full cache whose first node leads, and a writer to that node.
 fn full_cache(node_count: usize, flags: &[&str]) -> (Cluster, Writer) {
     let common = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru", "--cluster-enabled", "no"];
-    let mut cluster = Cluster::prepare(node_count, &[&common[..], STEADY, flags].concat());
+    let mut cluster = Cluster::prepare(node_count, &[&common, flags].concat());
     for node in &mut cluster.nodes {
         std::fs::create_dir(failpoints_of(node)).expect("a new directory");
         node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kvorum::cluster::ClusterStatus;
 
-use crate::harness::flags::STEADY;
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::{Cluster, Node, Reply, encode, eventually};
 
@@ -257,7 +256,7 @@ fn a_follower_that_stands_still_does_not_make_the_leader_keep_the_log() {
 /// Its clients would wait until it has applied its log.
 #[test]
 fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
-    let mut cluster = Cluster::start(3, &[STEADY, &["--groups", "1"]].concat());
+    let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let preferred = cluster.leader_of("{t}");
     let mut connection = cluster.nodes[preferred].connect();
     // So much is replayed for a second, and is not so much that there is a snapshot of it.
