@@ -36,7 +36,7 @@ pub enum Question {
     RunningFunction,
     /// Nothing.
     FlushScripts(FlushStamp),
-    /// The peer's `FlushStamp`. The peer reads the rest of a long source from `holder`.
+    /// The peer's `FlushStamp`. The peer reads the rest of a long source from `holder`. Also asked in cluster mode.
     LoadScript { flushed: FlushStamp, holder: NodeId, start: ScriptStart },
     /// The peer's `FlushStamp`, and those of the SHA-1s that it has.
     FindScripts { flushed: FlushStamp, shas: Vec<String> },

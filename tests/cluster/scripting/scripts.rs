@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::requests::{connect, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually};
+use crate::harness::{Cluster, Connection, Node, encode, eventually, flags};
 
 const ENDLESS: &str = "redis.call('set', KEYS[1], 'changed') while true do pcall(function() while true do end end) end";
 
@@ -165,6 +165,18 @@ fn lua_hashes_every_byte_of_a_long_string_wherever_it_comes_from() {
         });
         assert_ne!(lower, upper, "byte {place} of {source}");
     }
+}
+
+#[test]
+fn a_script_that_a_cluster_client_loads_reaches_a_leader_that_its_map_lacks() {
+    let cluster = Cluster::start(3, &[&flags::AT_EASE[..], &["--groups", "1"]].concat());
+    let leader = cluster.leader_of("k");
+    let [leader, known] = [0, 1].map(|offset| &cluster.nodes[(leader + offset) % 3]);
+    let sha = known.ask(&["SCRIPT", "LOAD", "return 7"]).text();
+    assert_eq!(leader.ask(&["EVALSHA", &sha, "1", "k"]).text(), "7");
+    assert_eq!(leader.ask(&["SCRIPT", "FLUSH"]).text(), "OK");
+    assert!(leader.ask(&["EVALSHA", &sha, "1", "k"]).text().starts_with("NOSCRIPT"));
+    assert_eq!(known.ask(&["SCRIPT", "EXISTS", &sha]).text(), "1", "each node is flushed by itself");
 }
 
 #[test]

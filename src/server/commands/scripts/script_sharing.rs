@@ -1,5 +1,6 @@
 //! Makes the nodes' script caches look like one, for `--cluster-enabled no`. SCRIPT LOAD and FLUSH go to all reachable
 //! nodes, and a node that lacks a script copies it from a peer. `state/script_flushes.rs` covers a missed flush.
+//! In cluster mode only SCRIPT LOAD reaches the other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::command::{NodeCommand, Run, ScriptSource};
 use crate::script::{Origin, Script};
 use crate::server::client::Queued;
 use crate::server::commands::peer_questions::{
-    ANSWER_WAIT_MAX, PIECE_BYTES_MAX, Question, ScriptStart, ask, ask_all, ask_within, peers,
+    ANSWER_WAIT_MAX, PIECE_BYTES_MAX, Question, ScriptStart, ask, ask_all, ask_within,
 };
 use crate::server::commands::scripts::script::compile;
 use crate::server::state::{FlushStamp, Shared};
@@ -67,11 +68,15 @@ pub async fn fetch(shas: &[&[u8]], shared: &Arc<Shared>) {
 }
 
 /// Has every reachable node cache a script that SCRIPT LOAD has cached here.
+///
+/// § Also in cluster mode. A cluster client answers NOSCRIPT by loading the script on the nodes of its map, and tries
+/// once more. A node that has just come back may lead already, and be missing from that map.
 pub async fn spread(script: &Script, shared: &Arc<Shared>) {
     let (flushed, holder) = (shared.script_flushes.latest(), shared.replication.replicas.node());
     let question = Question::LoadScript { flushed, holder, start: start_of(script, shared) };
     let wait_max = ANSWER_WAIT_MAX + PIECE_WAIT * u32::try_from(script.source().len() / PIECE_BYTES_MAX).unwrap_or(0);
-    let asked = peers(shared).into_iter().map(|node| ask_within::<FlushStamp>(shared, node, &question, wait_max));
+    let peers = shared.replication.peers.responsive_peers();
+    let asked = peers.into_iter().map(|node| ask_within::<FlushStamp>(shared, node, &question, wait_max));
     if let Some(stamp) = join_all(asked).await.into_iter().flatten().max().filter(|stamp| *stamp > flushed) {
         // The flush that this node has missed came before this script.
         shared.script_flushes.catch_up(stamp, &shared.scripts);
