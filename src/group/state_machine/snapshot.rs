@@ -26,7 +26,7 @@ use crate::group::state_machine::room::Thread;
 use crate::group::state_machine::slots::SlotTable;
 use crate::group::state_machine::stall::LoadedFile;
 use crate::keyspace::{Bucket, SlotState};
-use crate::ledger::{Grant, Part};
+use crate::ledger::{Grant, Part, TransferGrant};
 use crate::planted::{self, Bug};
 use crate::platform;
 use crate::raft::log::{Disk, GroupLog, entries_of};
@@ -209,6 +209,9 @@ impl SnapshotStore {
 
 /// Frees the data before a snapshot is loaded, or the replica would need twice its memory.
 pub(super) async fn drop_keys(state: &Arc<GroupState>) -> io::Result<()> {
+    // § A pass that ends before the pages are back must not take them for lasting overhead. A cache's leader would evict
+    // as much as this replica has dropped.
+    let _transfer = TransferGrant::new(&state.room.ledger, 0, 0);
     let cleared = state.clone();
     blocking(move || {
         cleared.keyspace.clear_for_import();
