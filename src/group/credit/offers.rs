@@ -15,6 +15,9 @@ use crate::ledger::{Grant, signed};
 
 /// A peer is silent when a report has had no answer for this long.
 const SILENCE: Duration = Duration::from_millis(300);
+/// § A loan waits this long for a peer that has made no offer, as under a new leader. Nothing else says what it could
+/// never hold, and such a write would stall its replica for good.
+const UNOFFERED_SILENCE: Duration = Duration::from_millis(1500);
 const OFFER_AGE_MAX: Duration = Duration::from_secs(3);
 /// An offer is renewed when this part of it is spent.
 const RENEWED_PART: i64 = 8;
@@ -168,14 +171,18 @@ impl Loan {
     /// `None` until each follower has answered or is silent.
     pub fn is_granted(&self) -> Option<bool> {
         let (books, now) = (self.credit.0.lock(), Instant::now());
-        let late = (now >= self.asked + SILENCE).then_some(true);
-        let Some(holders) = books.holders.get(&self.group) else { return late };
+        let Some(holders) = books.holders.get(&self.group) else {
+            return (now >= self.asked + SILENCE).then_some(true);
+        };
         let answer_of = |holder| match books.peers.get(holder) {
             Some(peer) if peer.tally.number >= self.number => {
                 Some(peer.offer_for(self.group, now).is_none_or(|(_, is_granted)| is_granted))
             }
-            Some(peer) if peer.is_silent(now) => Some(true),
-            Some(_) | None => late,
+            peer => {
+                let has_offered = peer.is_some_and(|peer| peer.offer_for(self.group, now).is_some());
+                let since = peer.and_then(|peer| peer.unanswered_since).unwrap_or(self.asked).min(self.asked);
+                (now >= since + if has_offered { SILENCE } else { UNOFFERED_SILENCE }).then_some(true)
+            }
         };
         holders.iter().try_fold(true, |all, holder| Some(answer_of(holder)? && all))
     }
@@ -227,6 +234,20 @@ mod tests {
         assert_eq!(room().free_bytes(), 500 * MB);
         answer(&credit, 0, &[]);
         assert_eq!(room().free_bytes(), 500 * MB);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loan_waits_longer_for_a_follower_that_has_made_no_offer() {
+        for (groups, silence) in [(&[(GROUP, true)][..], SILENCE), (&[], UNOFFERED_SILENCE)] {
+            let credit = Arc::new(Credit::default());
+            answer(&credit, 100, groups);
+            let loan = credit.borrow(GROUP, 80 * MB, Grant::new(&Arc::default(), Part::Writes));
+            credit.note_sent(PEER);
+            tokio::time::advance(silence - Duration::from_millis(1)).await;
+            assert_eq!(loan.is_granted(), None);
+            tokio::time::advance(Duration::from_millis(1)).await;
+            assert_eq!(loan.is_granted(), Some(true));
+        }
     }
 
     #[tokio::test(start_paused = true)]
