@@ -27,7 +27,7 @@ use crate::command::{Outline, Peak};
 use crate::group::credit::Fitting;
 use crate::group::proposal::chunk::{Chunk, Item};
 use crate::group::proposal::cue::{Action, Cue};
-use crate::group::proposal::watches::Watches;
+use crate::group::proposal::watches::{Foreseen, Watches};
 use crate::keyspace::{Change, Keyspace, Listening, NotOwned, Position, Scratch};
 use crate::planted::{self, Bug};
 use crate::protocol::Reply;
@@ -48,6 +48,7 @@ const CUE_BYTES_MAX: usize = 64 << 20;
 pub struct Evaluation<'a> {
     source: &'a Keyspace,
     watches: &'a Watches,
+    foreseen: Foreseen,
     scratch: &'a mut Scratch,
     entry: EntryFacts,
     applied: Timestamp,
@@ -130,6 +131,7 @@ impl<'a> Evaluation<'a> {
             has_overlay: !scratch.is_empty(),
             source,
             watches,
+            foreseen: Foreseen::default(),
             scratch,
             entry,
             applied,
@@ -299,15 +301,19 @@ impl<'a> Evaluation<'a> {
         self.chunk.op_count
     }
 
+    /// Whether an earlier request of this entry has changed the watched key.
+    pub(in crate::group) fn has_changed(&self, key: &Bytes, database: u8) -> bool {
+        self.foreseen.changes(key, database)
+    }
+
     /// Ends a request whose writes are to be logged.
     pub fn keep(&mut self) {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
         self.kept_peak = self.fitting.peak;
         self.kept_cues = (self.cues.len(), self.cue_bytes);
-        // § A watching transaction later in this entry must see that a key has changed. Watches are broken only here,
-        // or a transaction that overruns would break its own watch.
+        // § A watching transaction later in this entry must see that a key has changed.
         if let Some(changes) = self.take_changes() {
-            self.watches.note(&changes);
+            self.foreseen.note(changes, self.watches);
         }
         if self.is_brief {
             self.scratch.pass_on_lookups(self.source);

@@ -1,10 +1,9 @@
 //! The keys that clients WATCH, on the leader of their group. Watches are not replicated.
 //!
-//! A watch breaks when a change to one of its keys is applied or evaluated. Expiry and flushes need no notice here:
-//! EXEC also checks that each key exists if and only if it did when it was watched. `group/replica/watching.rs` has
-//! that check.
+//! A watch breaks when a change to one of its keys is applied. Expiry and flushes need no notice here: EXEC also checks
+//! that each key exists if and only if it did when it was watched. `group/replica/watching.rs` has that check.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,6 +21,40 @@ pub struct Watches(Mutex<HashMap<Bytes, Vec<Arc<Watcher>>>>);
 pub struct Watcher {
     pub database: u8,
     pub is_broken: AtomicBool,
+}
+
+/// What the finished requests of one evaluation change among the watched keys.
+///
+/// § This breaks no watch. An evaluation may be dropped and repeated, as for lack of memory, and its transactions would
+/// then fail for their own writes.
+#[derive(Debug, Default)]
+pub(super) struct Foreseen {
+    keys: HashSet<(u8, Bytes)>,
+    swapped_databases: Vec<u8>,
+    is_overflowed: bool,
+}
+
+impl Foreseen {
+    pub fn note(&mut self, changes: Vec<Change>, watches: &Watches) {
+        let watchers = watches.0.lock();
+        for change in changes {
+            match change {
+                Change::Key { event, database, key } if breaks_watches(event) && watchers.contains_key(&key) => {
+                    self.keys.insert((database, key));
+                }
+                Change::Swapped(databases) => {
+                    self.swapped_databases.retain(|database| !databases.contains(database));
+                    self.swapped_databases.extend(databases);
+                }
+                Change::Overflowed => self.is_overflowed = true,
+                Change::Key { .. } | Change::Flushed(_) => (),
+            }
+        }
+    }
+
+    pub fn changes(&self, key: &Bytes, database: u8) -> bool {
+        self.is_overflowed || self.swapped_databases.contains(&database) || self.keys.contains(&(database, key.clone()))
+    }
 }
 
 impl Watches {
@@ -42,7 +75,7 @@ impl Watches {
         let mut watchers = self.0.lock();
         for change in changes {
             match change {
-                Change::Key { event, database, key } if event.is_modification() && *event != Event::Expired => {
+                Change::Key { event, database, key } if breaks_watches(*event) => {
                     retain(&mut watchers, key, |watcher| !watcher.break_if_in(&[*database]));
                 }
                 Change::Swapped(databases) => watchers.retain(|_, of_key| {
@@ -67,6 +100,10 @@ impl Watcher {
         self.is_broken.fetch_or(is_concerned, Ordering::Relaxed);
         is_concerned
     }
+}
+
+fn breaks_watches(event: Event) -> bool {
+    event.is_modification() && event != Event::Expired
 }
 
 fn retain(watchers: &mut HashMap<Bytes, Vec<Arc<Watcher>>>, key: &[u8], is_kept: impl Fn(&Arc<Watcher>) -> bool) {

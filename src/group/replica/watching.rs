@@ -62,7 +62,8 @@ impl Watch {
             return Ok(false);
         }
         for (key, existed) in &self.keys {
-            if evaluation.exists(key, self.watcher.database)? != *existed {
+            let database = self.watcher.database;
+            if evaluation.has_changed(key, database) || evaluation.exists(key, database)? != *existed {
                 return Ok(false);
             }
         }

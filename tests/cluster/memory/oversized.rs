@@ -49,7 +49,8 @@ fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
     for (node, request) in cluster.nodes.iter().zip(&oversized) {
         let mut connection = node.connect();
         assert_eq!(call(&mut connection, request), NO_MEMORY, "{request:.30}");
-        assert_eq!(call(&mut connection, "MULTI"), "OK");
+        // An evaluation that is dropped for lack of memory must not break the watch with its own INCR.
+        ["WATCH n", "MULTI"].iter().for_each(|request| assert_eq!(call(&mut connection, request), "OK"));
         ["INCR n", request].iter().for_each(|queued| assert_eq!(call(&mut connection, queued), "QUEUED"));
         assert_eq!(call(&mut connection, "EXEC"), NO_MEMORY, "{request:.30}\n{}", node.log_tail());
     }
