@@ -12,6 +12,8 @@
 
 use std::ops::RangeInclusive;
 
+use smallvec::SmallVec;
+
 use crate::keyspace::Dice;
 use crate::keyspace::types::vector_set::{Metric, Settings, StoredVector};
 
@@ -25,9 +27,10 @@ const LEVEL_MAX: u32 = 12;
 /// The widths of the search for a new node's neighbours.
 const WIDTHS: RangeInclusive<usize> = 24..=96;
 /// The width times the bytes of all vectors that takes a few seconds. A larger set gets a narrower search.
-const WIDTH_BYTES_BUDGET: usize = 4 << 30;
+const WIDTH_BYTES_BUDGET: usize = 1 << 30;
 /// Fetching a vector takes about as long as comparing this many bytes.
 const FETCH_BYTES: usize = 512;
+const CACHE_LINE_BYTES: usize = 64;
 const ADDED_PER_YIELDED: usize = 256;
 const UPPER_WIDTH: usize = 4;
 /// A search expands at most this many times its width.
@@ -129,10 +132,14 @@ impl<'a> Linker<'a> {
         for _ in 0..width * EXPANSIONS_PER_WIDTH_MAX {
             let Some(next) = hits.iter_mut().find(|hit| !hit.is_expanded) else { return };
             next.is_expanded = true;
-            for neighbour in self.nodes[next.node][layer].iter().map(|rank| *rank as usize) {
-                if std::mem::replace(&mut self.visits[neighbour], self.search_count) == self.search_count {
-                    continue;
-                }
+            let neighbours = self.nodes[next.node][layer].iter().map(|rank| *rank as usize);
+            let is_new =
+                |other: &usize| std::mem::replace(&mut self.visits[*other], self.search_count) != self.search_count;
+            let unseen: SmallVec<[usize; CHOSEN_MAX * LINKS_PER_CHOSEN_MAX]> = neighbours.filter(is_new).collect();
+            // Loads that do not depend on each other wait for the memory together.
+            let lines = unseen.iter().flat_map(|other| self.vectors[*other].0.iter().step_by(CACHE_LINE_BYTES));
+            std::hint::black_box(lines.fold(0, |all, byte| all | byte));
+            for neighbour in unseen {
                 let hit = self.hit(node, neighbour);
                 if hits.get(width - 1).is_none_or(|last| hit.distance < last.distance) {
                     hits.insert(hits.partition_point(|other| other.distance <= hit.distance), hit);
