@@ -111,7 +111,8 @@ impl ProcessorTime {
         }
     }
 
-    fn read() -> Boottime {
+    /// The processor time of this thread so far.
+    pub fn read() -> Boottime {
         Boottime::read(ClockId::ThreadCPUTime)
     }
 }

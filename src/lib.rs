@@ -14,9 +14,10 @@
 //! |---|---|---|
 //! | 0 | [`slot`], `hash_secret`, [`clock`], [`random`] | key hashing, time, random numbers |
 //! | 0 | [`config`], [`metrics`], [`workers`] | settings, metrics, worker threads |
-//! | 0 | `collections`, `task` | maps and spawning in forms that cost little to compile |
+//! | 0 | `collections`, `exact_sum` | maps that cost little to compile; sums that do not depend on their order |
 //! | 0 | `planted` | bugs that the simulation switches on to prove that it finds them |
 //! | 0 | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
+//! | 1 | `task` | starting tasks, and measuring how long each keeps its worker |
 //! | 1 | [`protocol`] | RESP2 and RESP3: bytes to requests, replies to bytes |
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
@@ -59,6 +60,7 @@ mod collections;
 pub mod command;
 pub mod config;
 mod daemon;
+mod exact_sum;
 mod files;
 #[cfg(fuzzing)]
 pub mod fuzzing;

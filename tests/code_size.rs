@@ -1,6 +1,6 @@
 //! Counts the binary's copies of the generic code that takes longest to compile.
 //!
-//! The limits leave room for a few more copies. Before raising one, see whether `src/collections.rs` or `src/task.rs`
+//! The limits leave room for a few more copies. Before raising one, see whether `src/collections.rs` or `src/task/`
 //! avoids the new copies.
 
 /// A part of the mangled name of a function that each copy has, the most copies, and what makes one.

@@ -13,6 +13,8 @@ pub mod command;
 // Of `config`, these layers use only the types of settings.
 #[path = "../../src/config/units.rs"]
 pub mod config;
+#[path = "../../src/exact_sum.rs"]
+mod exact_sum;
 #[path = "../../src/hash_secret.rs"]
 mod hash_secret;
 #[path = "../../src/keyspace/mod.rs"]

@@ -130,6 +130,13 @@ groups:
           summary: "{{ $labels.instance }} has suspended a search index"
           description: Its log names the index. Raise the memory limit, delete keys or drop the index.
 
+      - alert: KvorumWorkerStalled
+        expr: kvorum_worker_stretch_seconds > 0.1
+        labels: {severity: warning}
+        annotations:
+          summary: "One task has kept a worker of {{ $labels.instance }} for over 100 ms"
+          description: That delays other clients and heartbeats. The node's log names the command.
+
       - alert: KvorumUnknownOutcomes
         expr: increase(kvorum_unknown_outcomes_total[10m]) > 0
         labels: {severity: warning}

@@ -57,7 +57,7 @@ pub(crate) use errors::{HotKeysError, LabelError, SentinelError};
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 pub(crate) use families::VectorGraphs;
 pub(crate) use families::hyperloglog_registers;
-pub(crate) use families::{FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub(crate) use families::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
 #[cfg(fuzzing)]
 pub(crate) use families::{check_json, check_label_filter, check_vector_filter};
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};

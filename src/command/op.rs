@@ -161,6 +161,12 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
     })
 }
 
+/// The work of the op's first sample, if it has one and that is late.
+pub(crate) fn late_sample_bytes(op: Outline<'_>, keyspace: &Keyspace) -> usize {
+    let Some(row) = table::row_of(op.header.code).filter(|_| adds_samples(op)) else { return 0 };
+    families::revision_bytes(row.name, op.words().take(2), |key| keyspace.stored_series(key, op.header.database))
+}
+
 fn adds_samples(op: Outline<'_>) -> bool {
     matches!(table::applier(op.header.code), Some(Applier::Logged { duration: Duration::BySeries, .. }))
 }

@@ -110,7 +110,7 @@ impl<'a> Outline<'a> {
     }
 
     /// The words that may be keys: the first alone, if the command has no other. Very long words are left out.
-    pub(super) fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let has_one_key =
             table::row_of(self.header.code).is_some_and(|row| row.keys.last == 1 && row.check_keys.is_none());
         let words = self.words().take(if has_one_key { 1 } else { usize::MAX });

@@ -26,7 +26,7 @@ mod replica;
 mod state_machine;
 
 pub(crate) use credit::{Application, Offer, Tally};
-pub(crate) use indexing::{IndexId, Purse};
+pub(crate) use indexing::{Fields, IndexId, Purse};
 pub use memory::MemoryAccounts;
 pub(crate) use memory::Report;
 pub(crate) use outcomes::{

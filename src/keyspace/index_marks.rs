@@ -63,6 +63,8 @@ pub(crate) struct TakenMarks {
     pub count: u64,
     pub dirty: Vec<(Key, KeySlot)>,
     pub stale: BTreeSet<KeySlot>,
+    /// The size of the dirty keys when they were marked.
+    pub bytes: usize,
 }
 
 /// The dirty keys that wait to be taken.
@@ -175,11 +177,11 @@ impl Keyspace {
         let marks = &self.context.index_marks;
         let mut marked = marks.marked.lock();
         marks.dirty_count.store(0, Relaxed);
-        marks.dirty_bytes.store(0, Relaxed);
+        let bytes = marks.dirty_bytes.swap(0, Relaxed);
         let dirty: Vec<_> = marked.dirty.drain().collect();
         // Draining takes time by the capacity, which one burst must not raise for good.
         marked.dirty.shrink_to(4 * dirty.len());
-        TakenMarks { count: marks.count.load(Relaxed), dirty, stale: std::mem::take(&mut marked.stale) }
+        TakenMarks { count: marks.count.load(Relaxed), dirty, stale: std::mem::take(&mut marked.stale), bytes }
     }
 }
 

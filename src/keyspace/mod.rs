@@ -71,6 +71,7 @@ pub use shape::{Encoding, ValueType};
 pub use storage::{Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, SubTable, WrongType};
 pub(crate) use storage::{ExportHolder, Signature};
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
+pub(crate) use terms::Key;
 pub use terms::{Applied, KeyAddress, Marking, Position, SlotState, Time, Value};
 
 pub use crate::hash_secret::HashSecret;

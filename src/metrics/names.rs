@@ -27,6 +27,7 @@ pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
 pub(super) const MEMORY_KEYSPACE_BYTES: &str = "kvorum_memory_keyspace_bytes";
 pub(super) const MEMORY_MAX_BYTES: &str = "kvorum_memory_max_bytes";
 pub(super) const MEMORY_LIMIT_BYTES: &str = "kvorum_memory_limit_bytes";
+pub(super) const WORKER_STRETCH_SECONDS: &str = "kvorum_worker_stretch_seconds";
 pub(super) const MEMORY_CHARGE_BYTES: &str = "kvorum_memory_charge_bytes";
 pub(super) const MEMORY_CAPACITY_BYTES: &str = "kvorum_memory_capacity_bytes";
 pub(super) const MEMORY_FREE_BYTES: &str = "kvorum_memory_free_bytes";
@@ -133,6 +134,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (REMOTE_SESSIONS, Gauge, "Clients of other nodes whose forwarded requests this node has served."),
     (RECOVERED_OUTCOMES, Counter, "Forwarded writes that got no response, and whose outcome a replica could tell."),
     (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
+    (WORKER_STRETCH_SECONDS, Gauge, "The most processor time for which one task has lately kept a worker."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
     (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),
     (MEMORY_MAX_BYTES, Gauge, "The limit on that memory: maxmemory on this node, or 0 for none."),

@@ -105,6 +105,14 @@ impl Definition {
         words
     }
 
+    /// Whether this definition only adds fields to `former`, and reads them as an index of `former` can.
+    pub(crate) fn extends(&self, former: &Self) -> bool {
+        let Some((fields, added @ [_, ..])) = self.fields.split_at_checked(former.fields.len()) else { return false };
+        // Outside its schema, an index takes only what starts with `$` for a path.
+        let is_readable = |field: &Field| self.key_type == KeyType::Hash || field.identifier.starts_with(b"$");
+        added.iter().all(is_readable) && *former == Self { fields: fields.to_vec(), ..self.clone() }
+    }
+
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }

@@ -16,6 +16,8 @@ pub(super) struct Document<C> {
     pub key_slot: KeySlot,
     /// See `Prepared::reading_bytes`.
     pub reading_bytes: u32,
+    /// The schema had so many fields when this version was put. The fields that were added since have nothing of it.
+    pub field_count: u16,
 }
 
 pub(super) struct Documents<C> {
@@ -122,11 +124,11 @@ impl<C> Documents<C> {
         id
     }
 
-    /// Gives a document a new version, and returns the old content.
-    pub(super) fn replace(&mut self, id: u32, content: C, reading_bytes: u32) -> C {
+    /// Gives a document a new version, and returns the old content with its count of fields.
+    pub(super) fn replace(&mut self, id: u32, content: C, reading_bytes: u32, field_count: u16) -> (C, u16) {
         let document = self.places[id as usize].as_mut().expect("the id was just found");
         document.reading_bytes = reading_bytes;
-        std::mem::replace(&mut document.content, content)
+        (std::mem::replace(&mut document.content, content), std::mem::replace(&mut document.field_count, field_count))
     }
 
     pub(super) fn set_text(&mut self, id: u32, text: TextSize) {

@@ -27,6 +27,9 @@ pub(crate) enum SearchError {
     /// Never sent to a client: the query is repeated with more room. The number is an estimate.
     #[error("The results need {0} bytes")]
     NeedsRoom(usize),
+    /// Never sent to a client: the query is repeated when the fields that FT.ALTER has added are filled.
+    #[error("A field is still being indexed")]
+    Unfilled,
     #[error("OOM a node has no memory left for the results of this query; ask for fewer rows or fields")]
     NoMemory,
     #[error("OOM index `{}` is suspended for lack of memory; delete keys, raise the limit, or drop it", echo(.0))]

@@ -8,7 +8,7 @@ use super::error::{SearchError, check_limit};
 use super::evaluate::Evaluation;
 use super::field::FieldKind;
 use super::index::Index;
-use super::memory::Allowance;
+use super::memory::{Allowance, Passing};
 use super::order::{Order, Rank, SortKey};
 use super::part::{Budget, Meter, PART_BYTES_MAX, Part, ROWS_MAX, Row, SortValue};
 use super::plan::Plan;
@@ -24,6 +24,8 @@ const SPARE_CANDIDATES_MIN: usize = 256;
 const ROW_BYTES_GUESS: usize = 4 * size_of::<Row>();
 /// A neighbour in the heaps of a walk and in the list of hits.
 const NEIGHBOUR_BYTES: usize = 64;
+/// Groups stop growing when all their keys have been seen, so an estimate is at most this many times what was needed.
+const EXTRAPOLATED_MAX: usize = 16;
 const PART_BYTES: &str = "bytes in the results of one group";
 
 /// A match that may become a row.
@@ -57,6 +59,7 @@ impl<C: Content> Index<C> {
         budget: &Budget<'_>,
     ) -> Result<Part, SearchError> {
         let (query, meter) = (&request.query, &Meter::new(budget));
+        self.check_filled(query.field_count())?;
         let plan = Plan::new(&query.filter, self, meter)?;
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
         // § The mask comes before the count and before the choice of the nearest. Otherwise a slot that is moving
@@ -91,12 +94,42 @@ impl<C: Content> Index<C> {
         budget.memory.reserve(row_count * size_of::<Row>())?;
         part.rows.reserve_exact(row_count);
         for candidate in best {
-            part.rows.push(evaluation.row(request, candidate, &mut bytes)?);
+            part.rows.push(evaluation.row(request, candidate, budget.memory, &mut bytes)?);
             if bytes > room_bytes {
                 return Err(SearchError::NeedsRoom(bytes / part.rows.len() * row_count));
             }
         }
         Ok(part)
+    }
+
+    /// Hands the row of each match in `slots` to `visit`, in any order, and returns their number. The request has no
+    /// KNN clause. If `visit` needs more room, the error has an estimate for all matches.
+    pub(super) fn scan(
+        &self,
+        request: &Request,
+        slots: &SlotSet,
+        budget: &Budget<'_>,
+        visit: &mut dyn FnMut(Row) -> Result<(), SearchError>,
+    ) -> Result<u64, SearchError> {
+        let (query, meter) = (&request.query, &Meter::new(budget));
+        self.check_filled(query.field_count())?;
+        let plan = Plan::new(&query.filter, self, meter)?;
+        let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
+        let ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
+        let scores = if request.has_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
+        for (position, id) in ids.iter().enumerate() {
+            let (key, sort_value) = (&self.documents.get(id).key, SortValue::Missing);
+            let score = scores.as_ref().map_or(self.definition.score, |scores| scores[position]);
+            let candidate = Candidate { id, key, score, sort_value, distance: None };
+            match visit(evaluation.row(request, candidate, &Passing::new(budget.memory), &mut 0)?) {
+                Err(SearchError::NeedsRoom(bytes)) => {
+                    let factor = (ids.len() as usize).div_ceil(position + 1).min(EXTRAPOLATED_MAX);
+                    return Err(SearchError::NeedsRoom(bytes * factor));
+                }
+                visited => visited?,
+            }
+        }
+        Ok(ids.len())
     }
 
     /// The distinct tags of the documents in `slots`, in ascending order.
@@ -110,6 +143,7 @@ impl<C: Content> Index<C> {
         if !matches!(field.kind, FieldKind::Tag { .. }) {
             return Err(SearchError::NotTagField);
         }
+        self.check_filled(position + 1)?;
         let wanted = self.documents.mask(self.documents.ids().clone(), slots);
         let is_all_wanted = wanted.len() == self.documents.len() as u64;
         let (mut tags, mut bytes) = (Vec::new(), 0);
@@ -214,20 +248,26 @@ impl<'a, C: Content> Evaluation<'a, C> {
 
     /// Loads a row, and adds its size to `part_bytes`. The limit is checked after each column, since a request can name
     /// one large value many times.
-    fn row(&self, request: &Request, candidate: Candidate<'_>, part_bytes: &mut usize) -> Result<Row, SearchError> {
+    fn row(
+        &self,
+        request: &Request,
+        candidate: Candidate<'_>,
+        memory: &dyn Allowance,
+        part_bytes: &mut usize,
+    ) -> Result<Row, SearchError> {
         let Candidate { id, key, score, sort_value, distance } = candidate;
         let content = &self.index.documents.get(id).content;
         let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
         let mut count = |bytes: usize| {
             *part_bytes += bytes;
-            self.meter.budget.memory.spend(bytes)?;
+            memory.spend(bytes)?;
             self.meter.spend(8 + bytes / 64)?;
             check_limit(*part_bytes, PART_BYTES_MAX, PART_BYTES)
         };
         count(row.bytes())?;
         for column in &request.columns {
             let value = match &column.source {
-                Source::Content(identifier) => content.shown(identifier, self.meter.budget.memory)?,
+                Source::Content(identifier) => content.shown(identifier, memory)?,
                 Source::Distance(clause) => self.distance(*clause, id).map(|distance| distance_text(distance).into()),
                 Source::Key => Some(row.key.clone()),
             };
@@ -236,7 +276,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
             row.fields.extend(field);
         }
         let column_count = row.fields.len();
-        self.meter.budget.memory.reserve(if request.loads_all { content.all_bytes() } else { 0 })?;
+        memory.reserve(if request.loads_all { content.all_bytes() } else { 0 })?;
         for field in if request.loads_all { content.all() } else { Vec::new() } {
             if row.fields[..column_count].iter().all(|(name, _)| *name != field.0) {
                 count(Row::field_bytes(&field))?;

@@ -9,6 +9,7 @@ use super::content::{Content, FieldValue};
 use super::definition::Definition;
 use super::dictionary::Dictionary;
 use super::documents::{Document, Documents};
+use super::error::SearchError;
 use super::field::{Field, FieldKind, Flag};
 use super::id_set::IdSet;
 use super::memory::{Allowance, Shortage, tree_bytes};
@@ -28,6 +29,8 @@ pub(crate) struct Index<C> {
     /// In the order of the schema.
     pub(super) fields: Vec<FieldIndex>,
     failure_count: u64,
+    /// While added fields are being filled: how many fields have all documents.
+    filled_count: Option<usize>,
 }
 
 /// A step of background work on a vector field.
@@ -48,7 +51,22 @@ pub(super) struct FieldIndex {
 impl<C: Content> Index<C> {
     pub(crate) fn new(definition: Arc<Definition>) -> Self {
         let fields = definition.fields.iter().map(|field| FieldIndex::new(&definition, field)).collect();
-        Self { definition, documents: Documents::new(), fields, failure_count: 0 }
+        Self { definition, documents: Documents::new(), fields, failure_count: 0, filled_count: None }
+    }
+
+    /// Takes on the fields that `definition` adds, if any. They get a document when it is put again, and its other
+    /// fields keep their entries. Until all are put again, `filled_count` is the number of the earlier fields.
+    pub(crate) fn extend(&mut self, definition: &Arc<Definition>, filled_count: Option<usize>) {
+        if let added @ [_, ..] = &definition.fields[self.fields.len()..] {
+            self.fields.extend(added.iter().map(|field| FieldIndex::new(definition, field)));
+            (self.definition, self.failure_count) = (definition.clone(), 0);
+        }
+        self.filled_count = filled_count;
+    }
+
+    /// § Fails if one of the first `field_count` fields may lack documents.
+    pub(super) fn check_filled(&self, field_count: usize) -> Result<(), SearchError> {
+        if self.filled_count.is_some_and(|count| count < field_count) { Err(SearchError::Unfilled) } else { Ok(()) }
     }
 
     #[cfg(any(test, fuzzing))]
@@ -73,26 +91,28 @@ impl<C: Content> Index<C> {
         };
         assert_eq!(fields.len(), self.fields.len(), "the document was prepared for another index");
         let (mut text, reading_bytes) = (TextSize::default(), u32::try_from(reading_bytes).unwrap_or(u32::MAX));
-        let (id, old_content) = match self.documents.find(&key) {
+        let field_count = u16::try_from(fields.len()).expect("a schema has few fields");
+        let (id, old) = match self.documents.find(&key) {
             Some(id) => {
                 self.reserve_reading(id, memory)?;
-                (id, Some(self.documents.replace(id, content, reading_bytes)))
+                (id, Some(self.documents.replace(id, content, reading_bytes, field_count)))
             }
             None => {
-                let document =
-                    Document { key: key[..].into(), content, text, key_slot: KeySlot::of_key(&key), reading_bytes };
+                let key_slot = KeySlot::of_key(&key);
+                let document = Document { key: key[..].into(), content, text, key_slot, reading_bytes, field_count };
                 memory.spend(self.documents.growth_bytes(&document))?;
                 (self.documents.insert(document), None)
             }
         };
         // § The loop goes on after a failure, so that no posting of the old version remains.
         let (definition, mut outcome) = (&*self.definition, Ok(()));
-        for ((field, index), new) in definition.fields.iter().zip(&mut self.fields).zip(fields) {
+        for (position, ((field, index), new)) in (0..).zip(definition.fields.iter().zip(&mut self.fields).zip(fields)) {
+            let old_content = old.as_ref().filter(|(_, count)| position < *count).map(|(content, _)| content);
             if let (FieldKind::Text { .. }, Entries::Terms(terms)) = (&field.kind, &new.entries) {
                 terms.iter().for_each(|&(_, frequency)| text.add(frequency, frequency));
             }
             // The vector index replaces a vector by itself, and keeps the graph node of an equal one.
-            if let Some(old_content) = old_content.as_ref().filter(|_| !matches!(new.entries, Entries::Vector(_))) {
+            if let Some(old_content) = old_content.filter(|_| !matches!(new.entries, Entries::Vector(_))) {
                 let old_value = old_content.value(&field.identifier);
                 if old_value == new.value {
                     if let (FieldKind::Text { .. }, Entries::Unlisted) = (&field.kind, &new.entries) {
@@ -174,8 +194,9 @@ impl<C: Content> Index<C> {
     }
 
     fn remove_id(&mut self, id: u32) {
+        let field_count = self.documents.get(id).field_count.into();
         let content = self.documents.remove(id);
-        for (field, index) in self.definition.fields.iter().zip(&mut self.fields) {
+        for (field, index) in self.definition.fields.iter().zip(&mut self.fields).take(field_count) {
             let value = if index.vectors.is_some() { None } else { content.value(&field.identifier) };
             index.remove(&self.definition, field, id, value.as_ref());
         }

@@ -1,5 +1,7 @@
 //! How the engine asks for memory, and its estimates of heap memory, which err on the high side.
 
+use std::cell::Cell;
+
 /// The memory that one job may take. A small allocation may be counted after it is made, and a large one before.
 pub(crate) trait Allowance {
     /// Makes sure that `bytes` can be used until the next call, without counting them.
@@ -9,6 +11,12 @@ pub(crate) trait Allowance {
 }
 
 pub(crate) struct Unlimited;
+
+/// For memory that is freed again before the job goes on: it is reserved in the job's allowance, and never counted.
+pub(super) struct Passing<'a> {
+    memory: &'a dyn Allowance,
+    bytes: Cell<usize>,
+}
 
 /// A request for this many bytes was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +29,22 @@ impl Allowance for Unlimited {
 
     fn spend(&self, _: usize) -> Result<(), Shortage> {
         Ok(())
+    }
+}
+
+impl<'a> Passing<'a> {
+    pub fn new(memory: &'a dyn Allowance) -> Self {
+        Self { memory, bytes: Cell::new(0) }
+    }
+}
+
+impl Allowance for Passing<'_> {
+    fn reserve(&self, bytes: usize) -> Result<(), Shortage> {
+        self.memory.reserve(self.bytes.get().saturating_add(bytes))
+    }
+
+    fn spend(&self, bytes: usize) -> Result<(), Shortage> {
+        self.reserve(bytes).map(|()| self.bytes.set(self.bytes.get() + bytes))
     }
 }
 

@@ -9,7 +9,7 @@ pub const SCHEMA: &str = "ON HASH PREFIX 1 doc: SCHEMA text TEXT tag TAG rank NU
                           vector VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
 /// `;` separates requests, and `~` is a space within a word. `@` stands for a key, and each `#` for eight random digits.
 /// The part between `<` and `>` is repeated.
-pub const TEMPLATES: [&str; 20] = [
+pub const TEMPLATES: [&str; 22] = [
     "APPEND @ <#>;SETRANGE @ 20000 #;SETBIT @ 300000 1",
     "HSET @ brief #< # #>;HPEXPIRE @ 500 FIELDS 1 brief",
     "RPUSH @< #>;LPOP @ 5",
@@ -28,6 +28,8 @@ pub const TEMPLATES: [&str; 20] = [
     "<VADD @ VALUES 3 # # # #;>VSIM @ VALUES 3 # # #",
     "CL.THROTTLE @ 5 1 1",
     "HSET doc:@ text <w#~> tag t# rank # vector #;FT.SEARCH documents * SORTBY rank",
+    "HSET doc:@ tag t rank #;FT.AGGREGATE documents * GROUPBY 1 tag REDUCE SUM 1 rank REDUCE COUNT 0",
+    "TS.CREATE @ DUPLICATE_POLICY LAST LABELS fleet vans;TS.MADD< @ # #>;TS.MRANGE - + COUNT 50 FILTER fleet=vans GROUPBY fleet REDUCE avg",
     "EVAL return~redis.call('SET',KEYS[1],string.rep(ARGV[1],2000)) 1 @ #",
     "MULTI;RPUSH @< #>;PEXPIRE @ 1000;EXEC",
 ];

@@ -43,7 +43,7 @@ pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 #[cfg(fuzzing)]
 pub(crate) use time_series::check_label_filter;
 pub(super) use time_series::revision_bytes;
-pub(crate) use time_series::{FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub(crate) use time_series::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use top_k::top_k_bytes;
 pub(crate) use vector_set::VectorGraphs;
 #[cfg(fuzzing)]

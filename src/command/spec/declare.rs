@@ -16,7 +16,8 @@
 //! | `access_by(function)` | what the command does to the preceding keys depends on its options |
 //! | `found_by(function)` | the function finds the preceding clause's first key; the keyword only guides clients |
 //! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
-//! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
+//! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it with bounded work |
+//! | `long_read(function)` | the same, for work that grows with the data; see `Db::work` and `Db::compute` |
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
 //! | `edit(code, function)` | the same, for a function that calls `DbMut::edit_string` at a client's offsets |
 //! | `long_write(code, function)` | the same, for work that grows with the stored values |
@@ -29,7 +30,7 @@
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
-//! | `node(NodeCommand)` | the server layer answers it |
+//! | `node(NodeCommand)` | the server layer answers it; `work.rs` says how its work is bounded |
 //!
 //! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has
 //! a line in its family's `docs.txt` (see `docs.rs`).
@@ -41,6 +42,7 @@ use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, K
 use crate::command::spec::peak::Growth;
 use crate::command::spec::read_view::ViewFn;
 use crate::command::spec::row::{CheckFn, Row, Run, RunApplier, WriteFn};
+use crate::command::spec::work::Work;
 use crate::protocol::Args;
 
 /// A family of commands: its `docs.txt`, and the [`commands!`] blocks of its files.
@@ -65,6 +67,7 @@ pub struct Declaration {
     joint: Option<(OpCode, WriteFn)>,
     growth: Option<Growth>,
     run_applier: Option<RunApplier>,
+    is_long_read: bool,
     run: Run,
 }
 
@@ -121,6 +124,9 @@ macro_rules! clause {
             let args = $crate::command::parse::Argv::of_request(*args).behind_subcommand($name);
             spec::Db::new(bucket, time).answer($function, args, reply)
         }))
+    };
+    ($line:ident $name:literal long_read($function:path)) => {
+        clause!($line $name read($function)).long_read()
     };
     ($line:ident $name:literal write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, Short))
@@ -200,6 +206,7 @@ impl Declaration {
             joint: None,
             growth: None,
             run_applier: None,
+            is_long_read: false,
             run: Run::Container,
         }
     }
@@ -239,6 +246,10 @@ impl Declaration {
 
     pub(crate) fn run_applier(self, applier: RunApplier) -> Self {
         Self { run_applier: Some(applier), ..self }
+    }
+
+    pub(crate) fn long_read(self) -> Self {
+        Self { is_long_read: true, ..self }
     }
 
     pub fn view(self, function: ViewFn) -> Self {
@@ -305,6 +316,12 @@ impl Declaration {
             follows_links: self.name.starts_with("ts.") || matches!(self.name, "rename" | "renamenx"),
             growth: self.growth,
             run_applier: self.run_applier,
+            work: match self.run {
+                Run::Read(_) if self.is_long_read => Work::Thread,
+                Run::Read(_) | Run::Write { .. } | Run::Container => Work::Request,
+                Run::Logged { duration, .. } => Work::of_write(duration),
+                Run::Node(command) => Work::of_node(command),
+            },
         }
     }
 

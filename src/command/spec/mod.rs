@@ -19,6 +19,7 @@ mod scan;
 mod sizing;
 mod syntax;
 mod wait;
+mod work;
 mod write_view;
 
 pub use codec::{

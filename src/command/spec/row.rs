@@ -12,6 +12,7 @@ use crate::command::spec::keys::{KeyRange, KeySpec};
 use crate::command::spec::node_command::NodeCommand;
 use crate::command::spec::peak::Growth;
 use crate::command::spec::read_view::{ReadOutcome, ViewFn};
+use crate::command::spec::work::Work;
 use crate::command::spec::write_view::DbMut;
 use crate::keyspace::{Bucket, Time};
 use crate::protocol::{Args, Reply};
@@ -46,6 +47,7 @@ pub struct Row {
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,
+    pub(crate) work: Work,
 }
 
 /// How a command is carried out.

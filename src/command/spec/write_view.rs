@@ -38,6 +38,8 @@ pub struct DbMut<'a, 'lock> {
     level: u16,
     /// The work that the op's own size suggests.
     op_bytes: usize,
+    /// § That work counts towards the next snapshot once, however many updates the op makes.
+    is_op_counted: bool,
     has_changed: bool,
     /// The last update removed its collection's last element, and `del` has not been recorded yet.
     has_emptied: bool,
@@ -91,6 +93,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             stamp,
             level,
             op_bytes,
+            is_op_counted: false,
             has_changed: false,
             has_emptied: false,
             wait: None,
@@ -268,6 +271,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     ) -> Result<(), WireError> {
         let (mut long, mut is_missing) = (None, false);
         let keyspace = self.buckets.keyspace();
+        let counted_bytes = if std::mem::replace(&mut self.is_op_counted, true) { self.op_bytes } else { 0 };
         let bucket = self.buckets.of(key, self.database);
         let updated = bucket.update_collection(key, self.due_at, T::TYPE, &mut |collection| {
             let was_empty = collection.is_empty();
@@ -276,11 +280,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             let has_room =
                 |value: &T| Into::<Collection>::into(value.clone()).memory_bytes() as u64 <= keyspace.spare_bytes();
             if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed && has_room(&value) {
-                long = Some((work_bytes, value.clone()));
+                long = Some((work_bytes - counted_bytes, value.clone()));
             } else {
                 if work_bytes > LOCKED_BYTES_MAX {
                     keyspace.begin_bulk_write();
-                    self.computed_bytes = self.computed_bytes.saturating_add(work_bytes as u64);
+                    self.computed_bytes = self.computed_bytes.saturating_add((work_bytes - counted_bytes) as u64);
                 }
                 change(&mut value);
             }

@@ -17,7 +17,7 @@ use crate::keyspace::{Collection, KeptRecord, MemberHasher};
 use crate::search::{Allowance, Content, Definition, FieldValue, Shortage, Unlimited};
 use crate::slot::KeySlot;
 
-/// The memory of one element of `Ledger::expiries`, in nodes that are half full.
+/// The memory of one element of `Sums::expiries`, in nodes that are half full.
 const EXPIRY_BYTES: usize = 44;
 
 #[derive(Debug)]
@@ -31,6 +31,12 @@ pub(crate) struct KeyContent {
 pub(super) struct Ledger {
     pub reader: ContentReader,
     hasher: MemberHasher,
+    sums: Arc<Sums>,
+}
+
+/// Shared with the contents from before an FT.ALTER.
+#[derive(Debug, Default)]
+struct Sums {
     /// How many contents have each expiry. There are two while a key's new version is prepared.
     expiries: Mutex<BTreeMap<Expiry, u32>>,
     bytes: AtomicU64,
@@ -46,21 +52,26 @@ pub(super) struct Expiry {
 
 impl Ledger {
     pub fn new(definition: &Definition, hasher: MemberHasher) -> Self {
-        Self { reader: ContentReader::new(definition), hasher, expiries: Mutex::default(), bytes: 0.into() }
+        Self { reader: ContentReader::new(definition), hasher, sums: Arc::default() }
+    }
+
+    /// For the same index with more fields.
+    pub fn extended(&self, definition: &Definition) -> Self {
+        Self { reader: ContentReader::new(definition), hasher: self.hasher, sums: self.sums.clone() }
     }
 
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.expiries.lock().first_key_value().map(|(expiry, _)| expiry.at)
+        self.sums.expiries.lock().first_key_value().map(|(expiry, _)| expiry.at)
     }
 
     /// The earliest expiries at or before `stamp`.
     pub fn due(&self, stamp: Timestamp, count_max: usize) -> Vec<Expiry> {
-        self.expiries.lock().keys().take_while(|expiry| expiry.at <= stamp).take(count_max).copied().collect()
+        self.sums.expiries.lock().keys().take_while(|expiry| expiry.at <= stamp).take(count_max).copied().collect()
     }
 
     /// The memory that the contents take beyond the keyspace's.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
+        self.sums.bytes.load(Relaxed)
     }
 }
 
@@ -77,9 +88,9 @@ impl KeyContent {
 
     fn listed(record: KeptRecord, ledger: &Arc<Ledger>) -> Self {
         let content = Self { record, ledger: ledger.clone() };
-        ledger.bytes.fetch_add(content.bytes(), Relaxed);
+        ledger.sums.bytes.fetch_add(content.bytes(), Relaxed);
         if let Some(expiry) = content.expiry() {
-            *ledger.expiries.lock().entry(expiry).or_default() += 1;
+            *ledger.sums.expiries.lock().entry(expiry).or_default() += 1;
         }
         content
     }
@@ -100,9 +111,9 @@ impl KeyContent {
 
 impl Drop for KeyContent {
     fn drop(&mut self) {
-        self.ledger.bytes.fetch_sub(self.bytes(), Relaxed);
+        self.ledger.sums.bytes.fetch_sub(self.bytes(), Relaxed);
         if let Some(expiry) = self.expiry()
-            && let Entry::Occupied(mut listed) = self.ledger.expiries.lock().entry(expiry)
+            && let Entry::Occupied(mut listed) = self.ledger.sums.expiries.lock().entry(expiry)
         {
             *listed.get_mut() -= 1;
             if *listed.get() == 0 {

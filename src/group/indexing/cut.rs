@@ -5,6 +5,9 @@
 //! buckets stale, so backfills, restarts and slot moves are one mechanism. A cut runs on the group's worker, and only
 //! clones records. Its size is bounded by the limits here and by that of the dirty keys.
 //!
+//! An index that FT.ALTER has extended keeps its documents. Its buckets are stale but *whole*: the backfill puts each
+//! document again for the new fields, while searches of the other fields go on.
+//!
 //! A document that gets no memory is *deferred*: it leaves the index, and its bucket is stale from that document on.
 
 use std::collections::BTreeSet;
@@ -15,8 +18,9 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::collections::{CollectTree, SortedMap};
 use crate::group::indexing::content::Ledger;
-use crate::group::indexing::indexes::Shortfall;
-use crate::keyspace::{KeptRecord, Keyspace, TakenMarks};
+use crate::group::indexing::missed::Missed;
+use crate::group::indexing::suspensions::Obstacle;
+use crate::keyspace::{KeptRecord, KeyAddress, Keyspace, TakenMarks};
 use crate::search::Definition;
 use crate::slot::{KeySlot, Slot, SlotSet};
 
@@ -45,7 +49,6 @@ pub(crate) enum Room {
 
 #[derive(Debug)]
 pub(crate) struct Cut {
-    pub(super) stamp: Timestamp,
     /// The size of the keyspace.
     pub data_bytes: u64,
     /// There is work left for another cut, even if nothing changes.
@@ -59,6 +62,10 @@ pub(crate) struct Cut {
 #[derive(Debug)]
 pub(super) struct IndexCut {
     pub id: IndexId,
+    /// The index that this one extends and replaces.
+    pub former: Option<IndexId>,
+    pub stamp: Timestamp,
+    pub attempt: Attempt,
     pub definition: Arc<Definition>,
     pub ledger: Arc<Ledger>,
     /// The buckets that lose their documents before anything else is done, in ascending order.
@@ -68,14 +75,46 @@ pub(super) struct IndexCut {
     pub extent: Extent,
 }
 
+/// Which attempt of a part to enter its index this is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    Again,
+    /// The part waits for the index's queries, however long they take.
+    Last,
+}
+
+/// What has become of a cut.
+#[derive(Debug, Default)]
+pub(crate) struct Entered {
+    pub shortfalls: Vec<Shortfall>,
+    /// False if searches need not look again.
+    pub has_news: bool,
+    /// The parts whose indexes a slow query has.
+    pub(super) postponed: Vec<IndexCut>,
+}
+
+/// What one index has not taken from a cut, for lack of memory.
+#[derive(Debug)]
+pub(crate) struct Shortfall {
+    pub id: IndexId,
+    /// The first of the deferred documents.
+    pub obstacle: Option<Obstacle>,
+    pub(super) deferred: Vec<KeyAddress>,
+    /// There was no memory even to remove a document, so the whole index has gone.
+    pub(super) is_dropped: bool,
+}
+
 /// How much of the keyspace an index shows after a cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
     pub mark_count: u64,
     pub owned: SlotSet,
-    /// The slots that have a stale bucket. All of them are owned.
+    /// The slots that have a stale bucket which is not whole. All of them are owned.
     pub stale: SlotSet,
     pub stale_bucket_count: usize,
+    /// While some buckets are stale but whole: how many of the first fields have their documents.
+    pub filled_count: Option<usize>,
     /// While a new index is being built: how many keys its backfill has passed, and how many there are.
     pub progress: Option<(u64, u64)>,
 }
@@ -93,6 +132,13 @@ struct Tracked {
     stale: BTreeSet<KeySlot>,
     /// The stale buckets that have documents, and the hash at which the backfill of each goes on.
     begun: SortedMap<KeySlot, u32>,
+    /// The stale buckets that have all their documents, in the first `filled_count` fields.
+    whole: BTreeSet<KeySlot>,
+    filled_count: usize,
+    former: Option<IndexId>,
+    /// § This part has to enter before the index gets another.
+    postponed: Option<IndexCut>,
+    missed: Missed,
     /// The keys that the first backfill has passed; `None` once that is complete.
     passed_count: Option<u64>,
     /// The next cut starts the index anew.
@@ -107,6 +153,12 @@ struct Quota {
     bytes: u64,
 }
 
+impl IndexCut {
+    pub fn has_work(&self) -> bool {
+        self.cleared.len() + self.removed.len() + self.records.len() > 0
+    }
+}
+
 impl Cutter {
     pub fn is_idle(&self) -> bool {
         self.indexes.is_empty()
@@ -116,10 +168,28 @@ impl Cutter {
         self.indexes.iter().filter(|(_, tracked)| !tracked.stale.is_empty()).map(|(id, _)| *id)
     }
 
-    /// § Must be called for each shortfall of a cut before the next cut is taken.
-    pub fn defer(&mut self, shortfall: &Shortfall) {
+    /// The indexes that have missed so many marks that the writers of their keys should wait.
+    pub fn overdue(&self, backlog_bytes_max: usize) -> Vec<Arc<Definition>> {
+        let overdue = self.indexes.values().filter(|tracked| tracked.missed.holds_up_writers(backlog_bytes_max));
+        overdue.map(|tracked| tracked.definition.clone()).collect()
+    }
+
+    /// § Must be called for each cut that has entered, before the next cut is taken. Returns its shortfalls.
+    pub fn note_entered(&mut self, Entered { shortfalls, postponed, .. }: Entered) -> Vec<Shortfall> {
+        for part in postponed {
+            let tracked = self.indexes.get_mut(&part.id).expect("the index was in the last cut");
+            tracked.postponed = Some(part);
+        }
+        shortfalls.iter().for_each(|shortfall| self.defer(shortfall));
+        shortfalls
+    }
+
+    fn defer(&mut self, shortfall: &Shortfall) {
         let tracked = self.indexes.get_mut(&shortfall.id).expect("the index was in the last cut");
         for address in &shortfall.deferred {
+            if tracked.whole.remove(&address.key_slot) {
+                tracked.begun.entry(address.key_slot).or_insert(0);
+            }
             // A stale bucket that is not begun starts at its first record anyway.
             if tracked.stale.insert(address.key_slot) || tracked.begun.contains_key(&address.key_slot) {
                 let from = tracked.begun.entry(address.key_slot).or_insert(address.hash);
@@ -140,16 +210,23 @@ impl Cutter {
         let marks = keyspace.take_marks();
         let sharers = self.indexes.values().filter(|tracked| !tracked.stale.is_empty()).count().max(1);
         let (looks, documents) = (BACKFILL_LOOKS_MAX.div_ceil(sharers), BACKFILL_DOCUMENTS_MAX.div_ceil(sharers));
-        let mut cut =
-            Cut { stamp, data_bytes: keyspace.bytes(), has_more: false, is_starved: false, parts: Vec::new() };
+        let mut cut = Cut { data_bytes: keyspace.bytes(), has_more: false, is_starved: false, parts: Vec::new() };
         for (id, tracked) in &mut self.indexes {
+            if let Some(part) = tracked.postponed.take() {
+                tracked.missed.add(&marks, &tracked.definition);
+                let is_last = tracked.missed.holds_up_indexer(keyspace.index_backlog().bytes_max);
+                cut.parts.push(IndexCut { attempt: if is_last { Attempt::Last } else { Attempt::Again }, ..part });
+                continue;
+            }
+            let with_missed = tracked.missed.take_with(&marks, &tracked.definition);
+            let marks = with_missed.as_ref().unwrap_or(&marks);
             let bytes = match room {
                 Room::Bytes(bytes) => bytes.min(BACKFILL_BYTES_MAX).div_ceil(sharers as u64),
                 Room::Only(chosen, bytes) if chosen == *id => bytes.min(BACKFILL_BYTES_MAX),
                 Room::Only(..) | Room::Awaited => 0,
             };
-            let cleared = tracked.turn_stale(&marks, &owned);
-            let (removed, mut records) = tracked.read_dirty(keyspace, &marks);
+            let cleared = tracked.turn_stale(marks, &owned);
+            let (removed, mut records) = tracked.read_dirty(keyspace, marks);
             cut.has_more |= tracked.read_due(keyspace, stamp, &mut records);
             let has_room = tracked.backfill(keyspace, Quota { looks, documents, bytes }, &mut records) || bytes > 0;
             cut.has_more |= has_room && !tracked.stale.is_empty();
@@ -157,37 +234,95 @@ impl Cutter {
             let extent = Extent {
                 mark_count: marks.count,
                 owned,
-                stale: tracked.stale.iter().map(|key_slot| key_slot.slot()).collect(),
+                stale: tracked.stale.difference(&tracked.whole).map(|key_slot| key_slot.slot()).collect(),
+                filled_count: (!tracked.whole.is_empty()).then_some(tracked.filled_count),
                 stale_bucket_count: tracked.stale.len(),
                 progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
             };
             let (definition, ledger) = (tracked.definition.clone(), tracked.ledger.clone());
-            cut.parts.push(IndexCut { id: *id, definition, ledger, cleared, removed, records, extent });
+            let (former, attempt) = (tracked.former.take(), Attempt::First);
+            cut.parts.push(IndexCut {
+                id: *id,
+                former,
+                stamp,
+                attempt,
+                definition,
+                ledger,
+                cleared,
+                removed,
+                records,
+                extent,
+            });
         }
         cut
     }
 
     fn define(&mut self, keyspace: &Keyspace, definitions: &Definitions, owned: &SlotSet) {
-        self.indexes.retain(|id, tracked| definitions.contains_key(id) && !tracked.is_dropped);
+        let mut former = std::mem::take(&mut self.indexes);
+        former.retain(|_, tracked| !tracked.is_dropped);
         for (id, definition) in definitions {
-            self.indexes.entry(*id).or_insert_with(|| Tracked {
-                definition: definition.clone(),
-                ledger: Arc::new(Ledger::new(definition, keyspace.member_hasher())),
-                stale: owned.iter().flat_map(Slot::key_slots).collect_tree(),
-                begun: SortedMap::new(),
-                is_dropped: false,
-                passed_count: Some(0),
-            });
+            let is_extended = |(old, tracked): &(&IndexId, &Tracked)| {
+                !definitions.contains_key(*old) && definition.extends(&tracked.definition)
+            };
+            let (extended, all) =
+                (former.iter().find(is_extended).map(|(old, _)| *old), || owned.iter().flat_map(Slot::key_slots));
+            let tracked = if let Some(tracked) = former.remove(id) {
+                tracked
+            } else if let Some(old) = extended {
+                former.remove(&old).expect("it was just found").extended((old, *id), definition, all().collect_tree())
+            } else {
+                Tracked::new(definition, Ledger::new(definition, keyspace.member_hasher()), all().collect_tree())
+            };
+            self.indexes.insert(*id, tracked);
         }
         keyspace.set_indexed_prefixes(definitions.values().flat_map(|one| one.prefixes.clone()).collect());
     }
 }
 
 impl Tracked {
+    fn new(definition: &Arc<Definition>, ledger: Ledger, owned: BTreeSet<KeySlot>) -> Self {
+        Self {
+            definition: definition.clone(),
+            ledger: Arc::new(ledger),
+            stale: owned,
+            begun: SortedMap::new(),
+            whole: BTreeSet::new(),
+            filled_count: 0,
+            former: None,
+            postponed: None,
+            missed: Missed::default(),
+            passed_count: Some(0),
+            is_dropped: false,
+        }
+    }
+
+    /// Every backfill begins anew, since each document is needed for the new fields.
+    fn extended(
+        mut self,
+        (old, id): (IndexId, IndexId),
+        definition: &Arc<Definition>,
+        owned: BTreeSet<KeySlot>,
+    ) -> Self {
+        let is_whole = |key_slot: &&KeySlot| !self.stale.contains(*key_slot) || self.whole.contains(*key_slot);
+        let whole = owned.iter().filter(is_whole).copied().collect_tree();
+        self.begun.values_mut().for_each(|hash| *hash = 0);
+        let filled_count = if self.whole.is_empty() { self.definition.fields.len() } else { self.filled_count };
+        let (former, new) = (Some(old), Self::new(definition, self.ledger.extended(definition), owned));
+        // § The buckets' states already count on a postponed part, so it enters the extended index.
+        let postponed = self.postponed.map(|part| {
+            let (definition, ledger, stale_bucket_count) = (definition.clone(), new.ledger.clone(), new.stale.len());
+            let extent = Extent { filled_count: Some(filled_count), stale_bucket_count, progress: None, ..part.extent };
+            IndexCut { id, former, definition, ledger, extent, ..part }
+        });
+        let Self { begun, missed, .. } = self;
+        Self { begun, whole, filled_count, former, postponed, missed, passed_count: None, ..new }
+    }
+
     /// Returns the buckets that may have documents and lose them. A bucket that is not owned needs no backfill.
     fn turn_stale(&mut self, marks: &TakenMarks, owned: &SlotSet) -> Vec<KeySlot> {
         self.begun.retain(|key_slot, _| !marks.stale.contains(key_slot));
         for key_slot in &marks.stale {
+            self.whole.remove(key_slot);
             if owned.contains(key_slot.slot()) {
                 self.stale.insert(*key_slot);
             } else {
@@ -198,11 +333,11 @@ impl Tracked {
     }
 
     /// Returns the dirty keys that are no documents now, and the records of the others. Keys in a stale bucket are left
-    /// to its backfill, § unless that has begun and may have passed them.
+    /// to its backfill, § unless that has begun and may have passed them, or the bucket is whole.
     fn read_dirty(&self, keyspace: &Keyspace, marks: &TakenMarks) -> (Vec<Bytes>, Vec<KeptRecord>) {
         let (mut removed, mut records) = (Vec::new(), Vec::new());
         for (key, key_slot) in marks.dirty.iter().filter(|(key, _)| self.definition.covers(key)) {
-            if !self.stale.contains(key_slot) || self.begun.contains_key(key_slot) {
+            if !self.stale.contains(key_slot) || self.whole.contains(key_slot) || self.begun.contains_key(key_slot) {
                 match keyspace.keep(*key_slot, key, self.ledger.reader.value_type()) {
                     Some(record) => records.push(record),
                     None => removed.push(Bytes::copy_from_slice(key)),
@@ -260,6 +395,7 @@ impl Tracked {
                 break;
             }
             self.stale.remove(&key_slot);
+            self.whole.remove(&key_slot);
         }
         self.passed_count.take_if(|_| self.stale.is_empty());
         has_room

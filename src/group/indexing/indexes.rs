@@ -1,51 +1,50 @@
 //! One replica's indexes, which its indexer changes and its searches read.
 //!
-//! § A whole cut enters under one write lock, so a search sees one state between two entries. That lock may be held for
-//! long, and is taken only on blocking threads. The worker reads a copy of each index's [`Status`] instead.
+//! § An index's whole part of a cut enters under its write lock, so a search sees one state between two entries. The
+//! worker takes no such lock, and reads each index's [`Status`] instead.
 //!
-//! § A cut never waits for memory. It keeps replaced records alive, and the evictions that could make room wait for the
-//! next cut. So its removals always enter, and the documents that get no memory are deferred.
+//! § A slow query holds up only its own index. That index's part is *postponed*, and the other parts enter.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::clock::Timestamp;
 use crate::collections::SortedMap;
 use crate::group::indexing::content::{KeyContent, Ledger};
-use crate::group::indexing::cut::{Cut, Extent, IndexCut, IndexId};
+use crate::group::indexing::cut::{Attempt, Cut, Entered, Extent, IndexCut, IndexId, Shortfall};
+use crate::group::indexing::held::{Document, Guarded, Held, prepare};
 use crate::group::indexing::purse::Purse;
-use crate::group::indexing::suspensions::Obstacle;
-use crate::keyspace::{KeptRecord, KeyAddress};
 use crate::planted::{self, Bug};
-use crate::search::{Index, IndexStats, Prepared, Shortage};
-use crate::slot::{KeySlot, SlotSet};
+use crate::search::{Index, IndexStats};
+use crate::slot::SlotSet;
 
 /// The steps of upkeep that one call takes for each index.
 const UPKEEP_STEPS_MAX: usize = 32;
+/// The cuts that a postponed backfill takes before searches go on.
+const TURN_CUTS: u8 = 32;
 
-#[derive(Debug, Default)]
-pub(crate) struct Indexes {
-    held: RwLock<SortedMap<IndexId, Held>>,
-    /// Written while `held` is locked.
-    statuses: Mutex<SortedMap<IndexId, Status>>,
-}
+#[derive(Default)]
+pub(crate) struct Indexes(Mutex<SortedMap<IndexId, Listed>>);
 
-struct Held {
-    index: Index<KeyContent>,
+struct Listed {
+    guarded: Arc<Guarded>,
     ledger: Arc<Ledger>,
-    /// The hashes that a value keeps out of the index, and that have an expiring field. § They stay in the ledger,
-    /// because that value may be the one that expires.
-    unfit: BTreeMap<Bytes, KeyContent>,
-    view: View,
+    /// § Whatever changes the documents sets this before it releases the index's lock.
+    status: Status,
+    /// False until a cut has entered under this id.
+    is_shown: bool,
+    /// § Once a part is postponed, new searches wait for up to this many cuts. A backfill makes no marks for them to
+    /// wait for, so searches that overlap would starve it.
+    turn_count: u8,
 }
 
 /// What an index shows.
 #[derive(Debug, Clone, Copy)]
 struct View {
     extent: Extent,
+    stamp: Timestamp,
     /// The earliest time at which one of its documents or their fields expires.
     next_expiry: Option<Timestamp>,
 }
@@ -64,6 +63,15 @@ pub(crate) struct Need {
     pub mark_count: u64,
     pub clock: Timestamp,
     pub slots: SlotSet,
+    pub fields: Fields,
+}
+
+/// The fields that a search needs, while those that FT.ALTER has added are being filled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fields {
+    /// A query that looks up another field fails with `SearchError::Unfilled`.
+    Filled,
+    All,
 }
 
 /// Why an index cannot answer a search yet.
@@ -76,72 +84,83 @@ pub(crate) enum Lack {
     Backfill,
 }
 
-/// What one index has not taken from a cut, for lack of memory.
-#[derive(Debug)]
-pub(crate) struct Shortfall {
-    pub id: IndexId,
-    /// The first of the deferred documents.
-    pub obstacle: Option<Obstacle>,
-    pub(super) deferred: Vec<KeyAddress>,
-    /// There was no memory even to remove a document, so the whole index has gone.
-    pub(super) is_dropped: bool,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Upkept {
     pub has_worked: bool,
     pub lacks_memory: bool,
 }
 
-/// `None` for a key that is due.
-type Document = Option<Prepared<KeyContent>>;
-
 impl Indexes {
     /// Whether entering the cut would change anything.
     pub fn is_changed_by(&self, cut: &Cut) -> bool {
-        let statuses = self.statuses.lock();
-        let known = statuses.iter().map(|(id, status)| (id, &status.view.extent));
-        let has_work = |part: &IndexCut| part.cleared.len() + part.removed.len() + part.records.len() > 0;
-        cut.parts.iter().any(has_work) || !known.eq(cut.parts.iter().map(|part| (&part.id, &part.extent)))
+        let all = self.0.lock();
+        let known = all.iter().map(|(id, listed)| (id, &listed.status.view.extent));
+        cut.parts.iter().any(|part| part.has_work() || part.attempt != Attempt::First)
+            || !known.eq(cut.parts.iter().map(|part| (&part.id, &part.extent)))
+            || !are_of_one_cut(all.values())
+            || all.values().any(|listed| listed.turn_count > 0)
     }
 
-    /// Blocks. Up to `ahead_bytes` of tokens and vectors are extracted before the lock is taken, and dropped indexes
-    /// are freed after it.
-    pub fn enter(&self, cut: Cut, memory: &Purse, ahead_bytes: usize) -> Vec<Shortfall> {
+    /// Blocks. Up to `ahead_bytes` of tokens and vectors are extracted before the locks are taken, and dropped indexes
+    /// are freed after them.
+    pub fn enter(&self, cut: Cut, memory: &Purse, ahead_bytes: usize) -> Entered {
         let prepare_ahead = |part: &IndexCut| -> Vec<Document> {
-            let records = part.records.iter().take_while(|_| memory.spent_bytes() < ahead_bytes);
-            records.map_while(|record| prepare(part, record, cut.stamp, memory).ok()).collect()
+            let is_ahead = |_: &_| part.attempt == Attempt::First && memory.spent_bytes() < ahead_bytes;
+            part.records.iter().take_while(is_ahead).map_while(|record| prepare(part, record, memory).ok()).collect()
         };
         let prepared: Vec<_> = cut.parts.iter().map(prepare_ahead).collect();
-        let mut held = self.held.write();
-        let (mut dropped, mut shortfalls) = (std::mem::take(&mut *held), Vec::new());
-        for (part, documents) in cut.parts.iter().zip(prepared) {
-            let (id, mut one) = (part.id, dropped.remove(&part.id).unwrap_or_else(|| Held::new(part)));
-            let mut shortfall = Shortfall { id, obstacle: None, deferred: Vec::new(), is_dropped: false };
-            shortfall.is_dropped = one.enter(part, documents, cut.stamp, memory, &mut shortfall).is_err();
-            let place = if shortfall.is_dropped { &mut dropped } else { &mut *held };
-            place.insert(id, one);
-            shortfalls.extend((shortfall.is_dropped || shortfall.obstacle.is_some()).then_some(shortfall));
+        let (listed, dropped) = self.list(&cut.parts);
+        let (mut entered, mut changes) = (Entered { has_news: !dropped.is_empty(), ..Entered::default() }, Vec::new());
+        // § The locks are taken in the order of the ids, as searches take them.
+        for ((part, documents), (guarded, before)) in cut.parts.into_iter().zip(prepared).zip(&listed) {
+            let needs_lock = part.has_work() || before.is_none_or(|old| old.filled_count != part.extent.filled_count);
+            match needs_lock.then(|| guarded.lock_for(part.attempt)) {
+                Some(None) => entered.postponed.push(part),
+                held => {
+                    entered.has_news |= needs_lock || *before != Some(part.extent);
+                    changes.push((part, documents, held.flatten()));
+                }
+            }
         }
-        self.publish(&held);
-        drop(held);
-        shortfalls
+        let enter_part = |(part, documents, held): &mut (IndexCut, Vec<Document>, Option<_>)| {
+            let Some(held): Option<&mut Held> = held.as_deref_mut() else { return Some(part.extent) };
+            let mut shortfall = Shortfall { id: part.id, obstacle: None, deferred: Vec::new(), is_dropped: false };
+            let extent = held.enter(part, std::mem::take(documents), memory, &mut shortfall).ok();
+            shortfall.is_dropped = extent.is_none();
+            entered.shortfalls.extend((shortfall.is_dropped || shortfall.obstacle.is_some()).then_some(shortfall));
+            extent
+        };
+        let extents: Vec<_> = changes.iter_mut().map(enter_part).collect();
+        entered.has_news |= entered.postponed.is_empty();
+        let mut all = self.0.lock();
+        for part in &entered.postponed {
+            all.get_mut(&part.id).expect("it was listed").turn_count = TURN_CUTS;
+        }
+        for ((part, _, held), extent) in changes.iter().zip(extents) {
+            match extent {
+                Some(extent) => all.get_mut(&part.id).expect("it was listed").show(part, extent, held.as_deref()),
+                None => drop(all.remove(&part.id)),
+            }
+        }
+        entered
     }
 
     /// Blocks. Links and sweeps some vectors of HNSW graphs. Each step is planned under the read lock, so searches wait
     /// only while its edges are set.
     pub fn keep_up(&self, memory: &Purse) -> Upkept {
-        let (ids, mut upkept) = (self.held.read().keys().copied().collect::<Vec<_>>(), Upkept::default());
-        for id in ids {
+        let all: Vec<_> = self.0.lock().values().map(|listed| listed.guarded.clone()).collect();
+        let mut upkept = Upkept::default();
+        for guarded in &all {
             for _ in 0..UPKEEP_STEPS_MAX {
-                let planned =
-                    self.held.read().get(&id).and_then(|held| Some((held.index.plan_upkeep()?, held.ledger.clone())));
-                let Some((mut upkeep, ledger)) = planned else { break };
-                let is_paid = upkeep.pay(memory);
-                // The index may have been built anew meanwhile, and then has another ledger.
-                if let Some(held) = self.held.write().get_mut(&id).filter(|held| Arc::ptr_eq(&held.ledger, &ledger)) {
-                    held.index.apply_upkeep(upkeep);
+                let Some(mut upkeep) = guarded.held.read().index.plan_upkeep() else { break };
+                let (is_paid, mut held) = (upkeep.pay(memory), guarded.held.write());
+                // An index that has been dropped meanwhile may be in any state.
+                let find = |listed: &&mut Listed| Arc::ptr_eq(&listed.guarded, guarded);
+                if self.0.lock().values_mut().find(find).is_none() {
+                    break;
                 }
+                held.index.apply_upkeep(upkeep);
+                self.0.lock().values_mut().find(find).into_iter().for_each(|listed| listed.count(&held));
                 if !is_paid {
                     upkept.lacks_memory = true;
                     break;
@@ -149,16 +168,17 @@ impl Indexes {
                 upkept.has_worked = true;
             }
         }
-        if upkept.has_worked {
-            self.publish(&self.held.read());
-        }
         upkept
     }
 
     /// What one of these indexes lacks for the search, if anything. Does not block.
     pub fn lack(&self, ids: &[IndexId], need: &Need) -> Option<Lack> {
-        let statuses = self.statuses.lock();
-        ids.iter().find_map(|id| statuses.get(id).map_or(Some(Lack::Cut), |status| status.view.lack(need)))
+        lack_in(&self.0.lock(), ids, need)
+    }
+
+    /// The permits for searches of this index.
+    pub fn searches(&self, id: IndexId) -> Option<Arc<Semaphore>> {
+        self.0.lock().get(&id).map(|listed| listed.guarded.searches.clone())
     }
 
     /// Blocks. Runs `work` on these indexes, in the order of `ids`, and returns the slots that it was given. If a later
@@ -169,101 +189,80 @@ impl Indexes {
     where
         W: FnOnce(&[&Index<KeyContent>], &SlotSet) -> T,
     {
-        let (held, mut slots, mut indexes) = (self.held.read(), need.slots, Vec::with_capacity(ids.len()));
-        for id in ids {
-            let Some(one) = held.get(id).filter(|one| one.view.lack(need).is_none()) else { return Err(work) };
-            slots = slots.without(&slots.without(&one.view.extent.owned));
-            indexes.push(&one.index);
+        let wanted = |(id, listed): (&IndexId, &Listed)| ids.contains(id).then(|| (*id, listed.guarded.clone()));
+        let guarded: Vec<_> = self.0.lock().iter().filter_map(wanted).collect();
+        let queried: Vec<_> = guarded.iter().map(|(_, guarded)| guarded.query()).collect();
+        let (all, mut slots, mut indexes) = (self.0.lock(), need.slots, Vec::with_capacity(ids.len()));
+        if lack_in(&all, ids, need).is_some() {
+            return Err(work);
         }
+        for id in ids {
+            let listed = &all[id];
+            // The index may have been built anew while this waited for its lock.
+            let Some(at) = guarded.iter().position(|(_, one)| Arc::ptr_eq(one, &listed.guarded)) else {
+                return Err(work);
+            };
+            slots = slots.without(&slots.without(&listed.status.view.extent.owned));
+            indexes.push(&queried[at].held.index);
+        }
+        drop(all);
         Ok((slots, work(&indexes, &slots)))
     }
 
     /// `None` before the index's first cut.
     pub fn status(&self, id: IndexId) -> Option<Status> {
-        self.statuses.lock().get(&id).cloned()
+        self.0.lock().get(&id).filter(|listed| listed.is_shown).map(|listed| listed.status.clone())
     }
 
     pub fn bytes(&self) -> u64 {
-        self.statuses.lock().values().map(|status| status.bytes).sum()
+        self.0.lock().values().map(|listed| listed.status.bytes).sum()
     }
 
     /// What the indexes that are being built are expected to add, judging by the keys that their backfills have passed.
     pub fn bytes_to_come(&self, counts: impl Fn(&IndexId) -> bool) -> u64 {
-        let to_come = |(id, status): (&IndexId, &Status)| {
+        let to_come = |(id, Listed { status, .. }): (&IndexId, &Listed)| {
             let (passed, total) = status.view.extent.progress.filter(|_| status.stats.documents > 0 && counts(id))?;
             status.bytes.saturating_mul(total.saturating_sub(passed)).checked_div(passed)
         };
-        self.statuses.lock().iter().filter_map(to_come).fold(0, u64::saturating_add)
+        self.0.lock().iter().filter_map(to_come).fold(0, u64::saturating_add)
     }
 
-    fn publish(&self, held: &SortedMap<IndexId, Held>) {
-        let status_of = |Held { index, ledger, view, .. }: &Held| Status {
-            view: *view,
-            stats: index.stats(),
-            bytes: index.bytes() + ledger.bytes(),
-        };
-        let statuses = held.iter().map(|(id, held)| (*id, status_of(held))).collect();
-        *self.statuses.lock() = statuses;
+    /// Lists exactly the indexes of these parts. Returns each with what it shows, and the indexes that were dropped.
+    fn list(&self, parts: &[IndexCut]) -> (Vec<Shown>, SortedMap<IndexId, Listed>) {
+        let mut all = self.0.lock();
+        let mut dropped = std::mem::take(&mut *all);
+        for part in parts {
+            let extended = |former: Listed| Listed { is_shown: false, ..former };
+            let known = dropped.remove(&part.id).or_else(|| dropped.remove(&part.former?).map(extended));
+            all.insert(part.id, known.unwrap_or_else(|| Listed::new(part)));
+        }
+        let shown = |one: &Listed| (one.guarded.clone(), one.is_shown.then_some(one.status.view.extent));
+        (all.values().map(shown).collect(), dropped)
     }
 }
 
-impl Held {
+type Shown = (Arc<Guarded>, Option<Extent>);
+
+impl Listed {
     fn new(part: &IndexCut) -> Self {
-        let view = View { extent: part.extent, next_expiry: None };
-        Self { index: Index::new(part.definition.clone()), ledger: part.ledger.clone(), unfit: BTreeMap::new(), view }
+        let view = View { extent: part.extent, stamp: part.stamp, next_expiry: None };
+        let status = Status { view, stats: IndexStats::default(), bytes: 0 };
+        let guarded = Arc::new(Guarded::new(part));
+        Self { guarded, ledger: part.ledger.clone(), status, is_shown: false, turn_count: 0 }
     }
 
-    /// `ahead` has the documents of the first records. After a failure the index must not be read.
-    fn enter(
-        &mut self,
-        part: &IndexCut,
-        ahead: Vec<Document>,
-        stamp: Timestamp,
-        memory: &Purse,
-        shortfall: &mut Shortfall,
-    ) -> Result<(), Shortage> {
-        if !part.cleared.is_empty() {
-            part.cleared.iter().try_for_each(|key_slot| self.index.remove_key_slot(*key_slot, memory))?;
-            self.unfit.retain(|key, _| part.cleared.binary_search(&KeySlot::of_key(key)).is_err());
-        }
-        part.removed.iter().try_for_each(|key| self.remove(key, memory))?;
-        let (mut ahead, mut extent) = (ahead.into_iter(), part.extent);
-        for record in &part.records {
-            let (key, document, spent_bytes) = (record.shared_key(), ahead.next(), memory.spent_bytes());
-            if shortfall.obstacle.is_none() {
-                let document = document.map_or_else(|| prepare(part, record, stamp, memory), Ok);
-                let Err(Shortage(bytes)) = document.and_then(|document| self.put(&key, document, memory)) else {
-                    continue;
-                };
-                shortfall.obstacle = Some(Obstacle {
-                    key: Bytes::copy_from_slice(&key),
-                    value_type: self.ledger.reader.value_type(),
-                    record_bytes: record.memory_bytes(),
-                    needed_bytes: (memory.spent_bytes() - spent_bytes + bytes) as u64,
-                });
-            }
-            // § The old version goes, so that it is not kept alive, and searches of its slot wait.
-            self.remove(&key, memory)?;
-            shortfall.deferred.push(record.address());
-            extent.stale.insert(record.address().key_slot.slot());
-            extent.stale_bucket_count = part.extent.stale_bucket_count + 1;
-        }
-        self.view = View { extent, next_expiry: self.ledger.next_expiry() };
-        Ok(())
+    /// `held` is `None` if the part has changed no document.
+    fn show(&mut self, part: &IndexCut, extent: Extent, held: Option<&Held>) {
+        self.status.view = View { extent, stamp: part.stamp, next_expiry: self.ledger.next_expiry() };
+        self.is_shown = true;
+        let is_filling = extent.stale_bucket_count > 0 && !part.records.is_empty();
+        self.turn_count = if is_filling { self.turn_count.saturating_sub(1) } else { 0 };
+        held.into_iter().for_each(|held| self.count(held));
     }
 
-    fn put(&mut self, key: &Bytes, document: Document, memory: &Purse) -> Result<(), Shortage> {
-        let Some(document) = document else { return self.remove(key, memory) };
-        match document.unfit_content().and_then(KeyContent::copy_if_fields_expire) {
-            Some(content) => self.unfit.insert(key.clone(), content),
-            None => self.unfit.remove(key),
-        };
-        self.index.try_put(document, memory)
-    }
-
-    fn remove(&mut self, key: &Bytes, memory: &Purse) -> Result<(), Shortage> {
-        self.unfit.remove(key);
-        self.index.try_remove(key, memory)
+    fn count(&mut self, held: &Held) {
+        self.status.stats = held.index.stats();
+        self.status.bytes = self.status.stats.bytes + self.ledger.bytes();
     }
 }
 
@@ -275,10 +274,12 @@ impl Status {
 
 impl View {
     fn lack(&self, need: &Need) -> Option<Lack> {
-        let Extent { mark_count, stale, .. } = &self.extent;
+        let Extent { mark_count, stale, filled_count, .. } = &self.extent;
+        let is_unfinished =
+            need.slots.without(stale) != need.slots || (need.fields == Fields::All && filled_count.is_some());
         if *mark_count < need.mark_count && !planted::is(Bug::SearchAwaitsNoCut) {
             Some(Lack::Cut)
-        } else if need.slots.without(stale) != need.slots && !planted::is(Bug::SearchAwaitsNoBackfill) {
+        } else if is_unfinished && !planted::is(Bug::SearchAwaitsNoBackfill) {
             Some(Lack::Backfill)
         } else {
             // § Only the log may declare a key gone, or a later leader with another clock could show it again.
@@ -287,13 +288,20 @@ impl View {
     }
 }
 
-impl std::fmt::Debug for Held {
+impl std::fmt::Debug for Indexes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.view.fmt(f)
+        f.debug_struct("Indexes").finish_non_exhaustive()
     }
 }
 
-fn prepare(part: &IndexCut, record: &KeptRecord, stamp: Timestamp, memory: &Purse) -> Result<Document, Shortage> {
-    let content = KeyContent::new(record.clone(), stamp, &part.ledger);
-    content.map(|content| Prepared::within(&part.definition, record.shared_key(), content, memory)).transpose()
+/// § The indexes of one search must show the same cut, which they do not while a part is postponed.
+fn lack_in(all: &SortedMap<IndexId, Listed>, ids: &[IndexId], need: &Need) -> Option<Lack> {
+    let is_open = |one: &&Listed| one.is_shown && one.turn_count == 0;
+    let lack_of = |id| all.get(id).filter(is_open).map_or(Some(Lack::Cut), |one| one.status.view.lack(need));
+    ids.iter().find_map(lack_of).or_else(|| (!are_of_one_cut(ids.iter().map(|id| &all[id]))).then_some(Lack::Cut))
+}
+
+fn are_of_one_cut<'a>(listed: impl Iterator<Item = &'a Listed>) -> bool {
+    let mut cuts = listed.map(|one| (one.status.view.extent.mark_count, one.status.view.stamp));
+    cuts.next().is_none_or(|first| cuts.all(|cut| cut == first))
 }

@@ -9,7 +9,9 @@
 //! |---|---|
 //! | `content` | the version of a key that an index keeps, and when those versions expire |
 //! | `cut` | taking cuts, with backfill and expiry |
-//! | `indexes` | the indexes behind their lock: entering cuts, upkeep and reading |
+//! | `missed` | the marks that an index has missed during a slow query |
+//! | `held` | one index behind its lock, and how a cut changes it |
+//! | `indexes` | all indexes: entering cuts, upkeep and reading |
 //! | `purse` | the grant from which a cut, a step of upkeep or a query pays |
 //! | `space` | whether a backfill goes on, waits or gives up |
 //! | `suspensions` | the indexes that do not fit on this node, and when they are tried again |
@@ -19,7 +21,9 @@
 mod content;
 mod cut;
 mod footprint;
+mod held;
 mod indexes;
+mod missed;
 mod purse;
 mod shared;
 mod space;
@@ -28,9 +32,10 @@ mod suspensions;
 mod tests;
 
 pub(crate) use content::KeyContent;
-pub(crate) use cut::{Cut, Cutter, Definitions, IndexId, Room};
+pub(crate) use cut::{Cut, Cutter, Definitions, IndexId, Room, Shortfall};
 pub(crate) use footprint::{Footprint, Sizes};
-pub(crate) use indexes::{Lack, Need, Shortfall, Upkept};
+pub(crate) use indexes::{Fields, Lack, Need, Upkept};
+pub(crate) use missed::BACKLOG_KEYS_MAX;
 pub(crate) use purse::Purse;
 pub(crate) use shared::{Indexing, backlog_bytes_max};
 pub(crate) use space::{Evictable, Space, Verdict, Wait};

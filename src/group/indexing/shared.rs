@@ -1,6 +1,7 @@
 //! What a replica's indexer shares with its searches and its proposer.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -9,13 +10,14 @@ use crate::collections::SortedMap;
 use crate::group::indexing::cut::{Definitions, IndexId};
 use crate::group::indexing::indexes::Indexes;
 use crate::group::indexing::suspensions::Phase;
+use crate::search::Definition;
 
 /// The proposer waits while this many bytes are dirty.
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;
 /// With a memory limit, the backlog and one cut's backfill are each at most this part of the limit.
 const STEP_PART: u64 = 64;
-/// Searches that run at once in one replica. Each takes a thread.
-const SEARCHES_MAX: usize = 16;
+/// Searches that run at once in all indexes of one replica. Each takes a thread.
+const SEARCHES_MAX: usize = 48;
 
 #[derive(Debug)]
 pub struct Indexing {
@@ -33,6 +35,22 @@ pub struct Indexing {
     pub searches: Arc<Semaphore>,
     pub cut_taken: Notify,
     pub upkeep_due: Notify,
+    /// The indexes that a slow query keeps so far behind that the writes of their keys wait.
+    overdue: Mutex<Vec<Arc<Definition>>>,
+    has_overdue: AtomicBool,
+}
+
+impl Indexing {
+    pub fn set_overdue(&self, definitions: Vec<Arc<Definition>>) {
+        self.has_overdue.store(!definitions.is_empty(), Relaxed);
+        *self.overdue.lock() = definitions;
+    }
+
+    /// Hot path.
+    #[inline]
+    pub fn overdue(&self) -> Vec<Arc<Definition>> {
+        if self.has_overdue.load(Relaxed) { self.overdue.lock().clone() } else { Vec::new() }
+    }
 }
 
 impl Default for Indexing {
@@ -47,6 +65,8 @@ impl Default for Indexing {
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             cut_taken: Notify::new(),
             upkeep_due: Notify::new(),
+            overdue: Mutex::default(),
+            has_overdue: AtomicBool::new(false),
         }
     }
 }

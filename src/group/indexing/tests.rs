@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use super::cut::Attempt;
 use super::indexes::Indexes;
 use super::*;
 use crate::clock::Timestamp;
@@ -19,15 +20,16 @@ use crate::keyspace::{
 };
 use crate::ledger::Ledger;
 use crate::protocol::{OwnedArgs, Reply};
-use crate::search::{Allowance, Budget, Definition, Index, Request};
+use crate::search::{Allowance, Budget, Definition, Index, Request, SearchError};
 use crate::slot::{KeySlot, Slot, SlotSet};
 
 const HASHES: IndexId = IndexId(1);
 const DOCUMENTS: IndexId = IndexId(2);
+const ALL: IndexId = IndexId(3);
 const SCHEMAS: [(IndexId, &str); 3] = [
     (HASHES, "hashes PREFIX 2 h: h:{a} SCHEMA t TAG n NUMERIC"),
     (DOCUMENTS, "documents ON JSON PREFIX 2 h: j: SCHEMA $.t AS t TAG"),
-    (IndexId(3), "all SCHEMA t TAG"),
+    (ALL, "all SCHEMA t TAG"),
 ];
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
 const AMPLE: Room = Room::Bytes(u64::MAX);
@@ -41,7 +43,7 @@ struct Replica {
     stamp: Timestamp,
     definitions: Definitions,
     cutter: Cutter,
-    indexes: Indexes,
+    indexes: Arc<Indexes>,
 }
 
 fn words(text: &str) -> Vec<&[u8]> {
@@ -123,12 +125,27 @@ impl Replica {
 
     fn cut_with(&mut self, room: Room, memory: &Purse) -> bool {
         let cut = self.cutter.take(&self.keyspace, &self.definitions, self.stamp, room);
-        let has_more = cut.has_more;
+        let (has_more, was_postponed) = (cut.has_more, cut.parts.iter().any(|part| part.attempt != Attempt::First));
         if self.indexes.is_changed_by(&cut) {
-            let shortfalls = self.indexes.enter(cut, memory, memory.spent_bytes() + 500);
-            shortfalls.iter().for_each(|shortfall| self.cutter.defer(shortfall));
+            let entered = self.indexes.enter(cut, memory, memory.spent_bytes() + 500);
+            self.cutter.note_entered(entered);
         }
-        has_more
+        has_more || was_postponed
+    }
+
+    /// Runs `work` while a query has the index. Does nothing if a search would have to wait.
+    fn during_query(&mut self, id: IndexId, work: impl FnOnce(&mut Self)) {
+        let (indexes, need) = (self.indexes.clone(), self.need());
+        let _ = indexes.read(&[id], &need, |_: &[&Index<KeyContent>], _: &SlotSet| work(self));
+    }
+
+    /// Replaces the index of all keys by one with a further field, as FT.ALTER does.
+    fn alter(&mut self) -> Option<IndexId> {
+        let old = *self.definitions.keys().next_back().filter(|id| **id > DOCUMENTS)?;
+        let (id, former) = (IndexId(old.0 + 1), self.definitions.remove(&old)?);
+        let added = format!("SCHEMA ADD t AS t{} TAG", id.0);
+        self.definitions.insert(id, Arc::new(former.with_fields(&words(&added)).expect("the field is valid")));
+        Some(id)
     }
 
     fn catch_up(&mut self, room: Room) {
@@ -136,7 +153,7 @@ impl Replica {
     }
 
     fn need(&self) -> Need {
-        Need { mark_count: self.keyspace.mark_count(), clock: self.stamp, slots: SlotSet::ALL }
+        Need { mark_count: self.keyspace.mark_count(), clock: self.stamp, slots: SlotSet::ALL, fields: Fields::Filled }
     }
 
     fn lack(&self, id: IndexId) -> Option<Lack> {
@@ -195,6 +212,10 @@ impl Replica {
         };
         scanned.retain(|_, fields| fields.iter().any(is_red));
         assert_eq!(self.search(id, "@t:{red}")?.1, scanned, "{context}");
+        let is_filled = self.indexes.lack(&[id], &Need { fields: Fields::All, ..self.need() }).is_none();
+        if is_filled && id > ALL {
+            assert_eq!(self.search(id, &format!("@t{}:{{red}}", id.0))?.1, scanned, "{context}");
+        }
         Some(found.len())
     }
 
@@ -264,11 +285,15 @@ impl Replica {
                 while self.keyspace.defragment(&mut cursor, &mut relocation) {}
             }
             28..31 => {
-                self.toggle(SCHEMAS[dice.below(3)].0);
+                let id = SCHEMAS[dice.below(3)].0;
+                self.toggle(
+                    *self.definitions.keys().next_back().filter(|last| id == ALL && **last > ALL).unwrap_or(&id),
+                );
                 self.cut(Room::Bytes(1));
             }
             31..33 => self.keyspace.set_expiry_suspended(!self.keyspace.is_expiry_suspended()),
-            33..55 => self.stamp.0 += dice.below(8) as i64,
+            33..35 => drop(self.alter()),
+            35..55 => self.stamp.0 += dice.below(8) as i64,
             55..85 => self.evaluate(&draw_requests(dice)),
             _ => apply(&self.keyspace, position.index, self.stamp, &draw_requests(dice)),
         }
@@ -316,6 +341,14 @@ fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
                 0 => replica.catch_up(AMPLE),
                 1..4 => drop(replica.cut([Room::Bytes(1), Room::Bytes(500), Room::Awaited][kind - 1])),
                 4 => replica.cut_within(dice.below(3000)),
+                5 if step % 4 == 0 => {
+                    replica.during_query(*replica.definitions.keys().next_back().unwrap_or(&ALL), |replica| {
+                        for room in [Room::Bytes(1), AMPLE] {
+                            replica.change_at_random(&mut dice, &mut snapshot);
+                            replica.cut(room);
+                        }
+                    })
+                }
                 _ => (),
             }
             for id in replica.definitions.keys() {
@@ -326,6 +359,89 @@ fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
         }
         assert!(compared > 1000, "seed {seed} compared only {compared} documents");
     }
+}
+
+#[test]
+fn a_slow_query_holds_up_only_its_own_index_and_in_the_end_its_writers() {
+    let mut replica = Replica::with_index(HASHES);
+    replica.toggle(DOCUMENTS);
+    replica.catch_up(AMPLE);
+    replica.during_query(HASHES, |replica| {
+        for count in [1, BACKLOG_KEYS_MAX] {
+            assert!(replica.cutter.overdue(usize::MAX).is_empty());
+            replica.write((0..count).map(|number| format!("HSET h:{{a}}{number} t red")));
+            replica.write([format!(r#"JSON.SET j:{{a}} $ {{"t":"{count}"}}"#)]);
+            replica.cut(AMPLE);
+            assert_eq!((replica.lack(HASHES), replica.compare(DOCUMENTS, "beside")), (Some(Lack::Cut), Some(1)));
+        }
+        assert_eq!(replica.cutter.overdue(usize::MAX), [replica.definitions[&HASHES].clone()]);
+        assert_eq!(
+            replica.indexes.lack(&[HASHES, DOCUMENTS], &Need { mark_count: 0, ..replica.need() }),
+            Some(Lack::Cut)
+        );
+    });
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.compare(HASHES, "afterwards"), Some(BACKLOG_KEYS_MAX));
+    assert!(replica.cutter.overdue(usize::MAX).is_empty());
+}
+
+#[test]
+fn a_write_of_very_many_keys_during_a_slow_query_holds_up_no_other_index() {
+    let mut replica = Replica::with_index(HASHES);
+    replica.toggle(DOCUMENTS);
+    replica.catch_up(AMPLE);
+    let count = 5 * BACKLOG_KEYS_MAX;
+    replica.during_query(HASHES, |replica| {
+        for count in [1, count] {
+            replica.write((0..count).map(|number| format!("HSET h:{{a}}{number} t red")));
+            replica.cut(AMPLE);
+        }
+        assert_eq!((replica.compare(DOCUMENTS, "beside"), replica.cutter.overdue(usize::MAX).len()), (Some(0), 1));
+    });
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.compare(HASHES, "afterwards"), Some(count));
+}
+
+#[test]
+fn an_index_that_is_altered_during_a_query_keeps_its_documents_and_gets_a_turn_to_fill() {
+    let mut replica = Replica::with_index(ALL);
+    replica.write((0..100).map(|number| format!("HSET h:{{a}}{number} t red")));
+    replica.catch_up(AMPLE);
+    replica.during_query(ALL, |replica| {
+        replica.write(["HSET h:{b} t red"]);
+        replica.cut(AMPLE);
+        replica.alter();
+        replica.cut(AMPLE);
+    });
+    let id = IndexId(ALL.0 + 1);
+    for _ in 0..2 {
+        replica.cut(Room::Awaited);
+    }
+    assert_eq!(replica.compare(id, "before it is filled"), Some(101));
+    replica.during_query(id, |replica| assert!(replica.cut(Room::Bytes(1)) && replica.lack(id) == Some(Lack::Cut)));
+    let cut_count = (1..50).find(|_| replica.cut(Room::Bytes(1)) && replica.lack(id).is_none());
+    assert_eq!((cut_count, replica.compare(id, "after a turn")), (Some(32), Some(101)));
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.search(id, "@t4:{red}").expect("it is filled").1.len(), 101);
+}
+
+#[test]
+fn an_altered_index_answers_for_its_old_fields_while_the_new_one_is_filled() {
+    let mut replica = Replica::with_index(ALL);
+    replica.write(["HSET h:{a} t red", "HSET h:{b} t red", "HSET h:{c} t red"]);
+    replica.catch_up(AMPLE);
+    let id = replica.alter().expect("there is an index");
+    replica.write(["HSET h:{a} t blue", "DEL h:{b}", "HSET h:{b}2 t red"]);
+    replica.cut(Room::Awaited);
+    assert_eq!(replica.compare(id, "while it is filled"), Some(3));
+    let request = Request::parse(&replica.definitions[&id], &words("@t4:{red}")).expect("the query is valid");
+    let search = |indexes: &[&Index<KeyContent>], slots: &SlotSet| {
+        indexes[0].search(&request, slots, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+    };
+    assert!(matches!(replica.indexes.read(&[id], &replica.need(), search), Ok((_, Err(SearchError::Unfilled)))));
+    assert_eq!(replica.indexes.lack(&[id], &Need { fields: Fields::All, ..replica.need() }), Some(Lack::Backfill));
+    replica.catch_up(AMPLE);
+    assert_eq!(replica.search(id, "@t4:{red}").expect("it is filled").1.len(), 2);
 }
 
 #[test]

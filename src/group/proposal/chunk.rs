@@ -77,6 +77,8 @@ pub struct Chunk {
     pub(in crate::group) items: Vec<Item>,
     /// The chunk's entry is synced in every fsync mode.
     pub(in crate::group) durable: bool,
+    /// An op may follow the compaction rules of a time series.
+    pub(in crate::group) follows_links: bool,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -116,7 +118,7 @@ enum Requests {
     },
     /// Adds the requests' ops to the chunk, as of the entry's stamp. Returns false if they need an evaluation after
     /// all.
-    Plan(Plan),
+    Plan(Plan, Arc<dyn Reach>),
 }
 
 /// The keys and watches that a chunk's requests declare. The proposer checks them before it evaluates the requests on
@@ -124,8 +126,8 @@ enum Requests {
 pub(crate) trait Reach: Send + Sync {
     fn has_watches(&self) -> bool;
 
-    /// Whether a declared key is in one of these key slots, which are in ascending order.
-    fn names_any(&self, key_slots: &[KeySlot]) -> bool;
+    /// Whether `test` holds for a declared key.
+    fn names_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool;
 }
 
 type Plan = Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>;
@@ -183,6 +185,7 @@ impl Chunk {
             op_count: 0,
             items: Vec::new(),
             durable: false,
+            follows_links: false,
             read_bytes: 0,
             requests: None,
             follows: None,
@@ -219,9 +222,10 @@ impl Chunk {
     pub(crate) fn planned_by(
         self,
         bytes: usize,
+        reach: Arc<dyn Reach>,
         plan: impl FnOnce(&mut Self, Timestamp) -> bool + Send + Sync + 'static,
     ) -> Result<Self, WireError> {
-        self.with_requests(bytes, Requests::Plan(Box::new(plan)))
+        self.with_requests(bytes, Requests::Plan(Box::new(plan), reach))
     }
 
     fn with_requests(self, bytes: usize, requests: Requests) -> Result<Self, WireError> {
@@ -248,6 +252,22 @@ impl Chunk {
         if let Some(Requests::Evaluate { reach, .. }) = self.requests.as_deref() { reach.as_deref() } else { None }
     }
 
+    /// Whether a client's write, transaction or script names a key for which `test` holds. Other words of a write with
+    /// several keys may pass for keys.
+    pub(in crate::group) fn may_write_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool {
+        match self.requests.as_deref() {
+            Some(Requests::Evaluate { reach, .. }) => reach.as_ref().is_some_and(|reach| reach.names_any(test)),
+            Some(Requests::Plan(_, reach)) => reach.names_any(test),
+            None => {
+                let is_clients = self.fence.is_none()
+                    && self.waiter.is_none()
+                    && self.items.iter().any(|item| matches!(item, Item::Op));
+                let is_keyed = |op: &Outline<'_>| op.header.database == 0 && !op.header.code.is_group_wide();
+                is_clients && Outline::all(self.op_bytes()).filter(is_keyed).flat_map(Outline::possible_keys).any(test)
+            }
+        }
+    }
+
     /// Evaluates the chunk's requests. Returns the chunk's cues if it needs no entry.
     pub(in crate::group) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
         let Requests::Evaluate { run, reach, .. } = *self.requests.take()? else { return None };
@@ -265,13 +285,14 @@ impl Chunk {
     /// See [`Self::planned_by`].
     pub(in crate::group) fn plan(&mut self, stamp: Timestamp) -> bool {
         self.read_bytes = 0;
-        let Some(Requests::Plan(plan)) = self.requests.take().map(|requests| *requests) else { return false };
+        let Some(Requests::Plan(plan, _)) = self.requests.take().map(|requests| *requests) else { return false };
         plan(self, stamp)
     }
 
     /// Adds the op of a write. Nothing is added if planning fails.
     pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), WireError> {
         let code = target.code().expect("a write has an op code");
+        self.follows_links |= target.row.follows_links;
         self.push_op(code, target.key_slot, args.span(), |writer| target.plan(args, now, writer))
     }
 

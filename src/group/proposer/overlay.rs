@@ -9,8 +9,8 @@
 //!   entries are applied. A request that reaches such a key while it runs is evaluated again after that. A flush or a
 //!   step of a slot move blocks all key slots, and so does an op that may follow a compaction rule.
 //! * § When the scratch keyspace is emptied, as after a discarded write, all ops in flight count as not run on it.
-//! * § A watch is broken only when a write is evaluated or applied, so a watch that begins between those two moments is
-//!   not broken yet. A watching transaction therefore waits until all entries are applied.
+//! * § A watch is broken only when a write is applied. A watching transaction therefore waits until all entries are
+//!   applied.
 //! * § openraft may refuse one entry and accept the next. So the overlay is used only if every entry that was proposed
 //!   since the window was last empty has been appended (`Round::is_all_appended`). The overlay ends with its
 //!   leadership.
@@ -57,7 +57,8 @@ impl Overlay {
         let must_wait = |submission: &Submission| {
             submission.chunk.reach().is_some_and(|reach| {
                 (reach.has_watches() && !planted::is(Bug::WatchMissesScriptInFlight))
-                    || (!blocked.is_empty() && reach.names_any(&blocked))
+                    || (!blocked.is_empty()
+                        && reach.names_any(&|key| blocked.binary_search(&KeySlot::of_key(key)).is_ok()))
             })
         };
         (has_only_keyed_ops && !requests.iter().any(must_wait)).then_some(blocked)

@@ -68,9 +68,11 @@ impl Proposer {
             }
             self.admission.keep_pace().await;
             self.admission.waiting.take_ready().into_iter().for_each(|ready| self.collector.put_back(ready));
+            self.backlog.release(&mut self.collector);
             let (mut submissions, turn) = self.collector.collect().await;
             reroute(submissions.extract_if(.., |submission| self.admission.finds_no_space(submission)));
             if let Some(turn) = turn {
+                self.backlog.hold(&mut submissions);
                 let mut round = Round::new(&self.state, turn, &mut self.collector, &mut self.appender);
                 round.refuse_stray_calls(&mut submissions);
                 // A step gives `None` when the leadership has ended or is being handed over.
@@ -101,6 +103,7 @@ impl Proposer {
                 // The next entry may hold evictions alone.
                 () = self.admission.is_pressed() => return true,
                 () = self.admission.waiting.is_due() => return true,
+                () = self.backlog.may_release() => return true,
                 () = self.evaluator.may_forget() => (),
                 () = self.appender.entry_expires() => self.appender.close_entry().await,
             }

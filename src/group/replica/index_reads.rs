@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::group::indexing::{IndexId, KeyContent, Lack, Need};
+use crate::group::indexing::{Fields, IndexId, KeyContent, Lack, Need};
 use crate::group::replica::handle::Group;
 use crate::keyspace::Lookup;
 use crate::raft::blocking;
@@ -64,11 +64,12 @@ impl Group {
     pub(crate) async fn read_indexes_of<T: Send + 'static>(
         &self,
         ids: Vec<IndexId>,
-        wanted: SlotSet,
+        (wanted, fields): (SlotSet, Fields),
         wait_max: Duration,
         mut work: impl FnOnce(&[&Index<KeyContent>], &SlotSet) -> T + Send + 'static,
     ) -> Result<(SlotSet, T), IndexFailure> {
-        let need_now = || Need { mark_count: self.keyspace().mark_count(), clock: self.time().clock, slots: wanted };
+        let need_now =
+            || Need { mark_count: self.keyspace().mark_count(), clock: self.time().clock, slots: wanted, fields };
         let leased = self.lease().and_then(|lease| Some(need_now()).filter(|_| lease.confirm()));
         let need = match leased {
             Some(need) => need,
@@ -77,7 +78,9 @@ impl Group {
         let (ids, deadline) = (Arc::<[IndexId]>::from(ids), Instant::now() + wait_max);
         loop {
             self.await_cut(&ids, &need, deadline).await?;
-            let permit = self.indexing.searches.clone().acquire_owned().await.map_err(|_| IndexFailure::NotDone)?;
+            // § The index's own permit comes first, so that the queries of one index cannot take all of the replica's.
+            let Some(own) = self.indexing.indexes.searches(ids[0]) else { continue };
+            let permit = (own.acquire_owned().await, self.indexing.searches.clone().acquire_owned().await);
             let (indexing, ids) = (self.indexing.clone(), ids.clone());
             let read = move || {
                 let _permit = permit;

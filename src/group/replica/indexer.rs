@@ -61,6 +61,7 @@ impl Indexer {
             let space = self.group.index_space();
             state.keyspace.limit_index_backlog(space.backlog_bytes_max() as usize);
             let cut = self.take_cut(&space).await?;
+            indexing.set_overdue(self.cutter.overdue(state.keyspace.index_backlog().bytes_max));
             indexing.cut_taken.notify_one();
             self.room.store().await;
             let (has_more, data_bytes, is_change) =
@@ -70,10 +71,12 @@ impl Indexer {
                 failpoints::before("index", self.group.id().0).await;
                 let (shared, memory) = (indexing.clone(), Purse::new(&self.group.memory.ledger));
                 let ahead_bytes = usize::try_from(space.balance.free_bytes).unwrap_or(0) / AHEAD_PART;
-                shortfalls = blocking(move || shared.indexes.enter(cut, &memory, ahead_bytes)).await.ok()?;
-                shortfalls.iter().for_each(|shortfall| self.cutter.defer(shortfall));
-                indexing.cut_entered.notify_waiters();
-                indexing.upkeep_due.notify_one();
+                let entered = blocking(move || shared.indexes.enter(cut, &memory, ahead_bytes)).await.ok()?;
+                if entered.has_news {
+                    indexing.cut_entered.notify_waiters();
+                    indexing.upkeep_due.notify_one();
+                }
+                shortfalls = self.cutter.note_entered(entered);
             }
             // Defragmentation marks keys without an entry, and waits for the cuts.
             let may_be_marked = is_change && shortfalls.is_empty();

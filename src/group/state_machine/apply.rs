@@ -14,7 +14,7 @@ use openraft::EntryPayload;
 
 use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, EntryFacts, Op};
-use crate::command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError};
+use crate::command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
 use crate::group::outcomes::{Awaited, CallOutcome, Marker};
 use crate::group::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::group::state_machine::group_state::GroupState;
@@ -134,6 +134,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     if header.kind == BatchKind::Meta {
         return Err(corrupt(log_id, &"a meta op in a data group's log"));
     }
+    let first_row = Outline::all(&body).next().and_then(|op| table::row_of(op.header.code));
+    crate::task::name_command(first_row.map_or("", |row| row.name));
     state.note_level(header.level);
     let stamp = state.advance_stamp(log_id.index, header.stamp);
     state.outcomes.expire(stamp);

@@ -1,16 +1,17 @@
-//! An aggregation, and how the origin runs its stages over the rows of all groups. `plan.rs` parses it.
-
-use std::cmp::Ordering;
+//! An aggregation, and how the leaders and the origin run its stages. `plan.rs` parses it.
 
 use bytes::Bytes;
 
 use super::columns::Columns;
 use super::expression::Expression;
+use super::fold::{Fold, Rank};
 use super::group::Grouping;
-use super::limits::{MADE_BYTES, Meter};
-use super::table::{Record, Table};
-use super::value::{Direction, Value};
-use crate::search::{Budget, Part, Request, SearchError};
+use super::limits::Meter;
+use super::table::Table;
+use super::value::Direction;
+use crate::search::scoring::Scorer;
+use crate::search::{Budget, Content, Index, Part, Request, SearchError};
+use crate::slot::SlotSet;
 
 /// `SORTBY` without `MAX` or `LIMIT` keeps this many rows, as in Redis.
 const SORTED_COUNT_DEFAULT: usize = 10;
@@ -57,77 +58,87 @@ impl Aggregation {
         self.cursor
     }
 
-    /// § `merged` must come from [`Request::merge`], which orders the rows whichever group answered first. Ties,
-    /// `FIRST_VALUE`, `LIMIT` and the rounding of sums all depend on that order.
+    /// Whether each leader can run the first stages by itself. The nearest neighbours and normalized scores depend on
+    /// all groups, and a leading `LIMIT` needs only its own rows.
+    pub(crate) fn can_fold(&self) -> bool {
+        let Request { query, page, has_scores, scorer, .. } = &self.request;
+        query.knn.is_none() && page.end == usize::MAX && !(*has_scores && *scorer == Scorer::Bm25Normalized)
+    }
+
+    /// One group's part, if [`Self::can_fold`]. `note` gets the key of each match. Fails with
+    /// [`SearchError::NeedsRoom`] as soon as the part exceeds `room_bytes`.
+    pub(crate) fn fold<C: Content>(
+        &self,
+        (index, slots): (&Index<C>, &SlotSet),
+        room_bytes: usize,
+        budget: &Budget<'_>,
+        note: &mut dyn FnMut(&[u8]),
+    ) -> Result<Fold, SearchError> {
+        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader());
+        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
+        let match_count = index.scan(&self.request, slots, budget, &mut |mut row| {
+            note(&row.key);
+            let record = reader.record(&mut row, &mut meter)?;
+            fold.add(segment, (Rank { number: -row.score, key: row.key }, record), &mut meter)?;
+            meter.end_row();
+            if meter.kept_bytes() > room_bytes { Err(SearchError::NeedsRoom(meter.kept_bytes())) } else { Ok(()) }
+        });
+        fold.match_count = match_count?;
+        fold.prune(segment);
+        Ok(fold)
+    }
+
+    /// The result from the parts of groups that cover disjoint slots.
+    pub(crate) fn merge(&self, parts: Vec<Fold>, budget: &Budget<'_>) -> Result<Table, SearchError> {
+        let segment = (self.segments().next().unwrap_or_default(), self.documents.width());
+        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
+        parts.into_iter().try_for_each(|part| fold.merge(segment, part, &mut meter))?;
+        self.finish(fold, meter)
+    }
+
+    /// The result from rows. § `merged` must come from [`Request::merge`], which puts them in order.
     pub(crate) fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
-        let meter = &mut Meter::new(budget);
-        let mut total = merged.total as usize;
-        let mut records = self.documents.records(merged.rows, meter)?;
-        for stage in &self.stages {
-            match stage {
-                Stage::Apply { expression, column } => apply(expression, *column, &mut records, meter)?,
-                Stage::Filter(expression) => {
-                    let count_before = records.len();
-                    records = filter(expression, records, meter)?;
-                    total -= count_before - records.len();
-                }
-                Stage::Group(grouping) => {
-                    records = grouping.run(&records, meter)?;
-                    total = records.len();
-                }
-                Stage::Arrange(arrangement) => arrangement.run(&mut records, meter)?,
+        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader());
+        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
+        fold.match_count = merged.total;
+        for (position, mut row) in merged.rows.into_iter().enumerate() {
+            let record = reader.record(&mut row, &mut meter)?;
+            fold.add(segment, (Rank::of_position(position), record), &mut meter)?;
+            meter.end_row();
+        }
+        self.finish(fold, meter)
+    }
+
+    /// Ends the first segment, and runs the others.
+    fn finish(&self, mut fold: Fold, mut meter: Meter<'_>) -> Result<Table, SearchError> {
+        let (mut segments, mut total) = (self.segments(), fold.match_count);
+        let mut segment = segments.next().unwrap_or_default();
+        loop {
+            total = total.saturating_sub(fold.dropped_count);
+            let records = fold.finish(segment, &mut meter)?;
+            if let Some(Stage::Group(_)) = segment.last() {
+                total = records.len() as u64;
+            }
+            let Some(next) = segments.next() else {
+                return Table::new(self.properties.clone(), records, total as usize);
+            };
+            (segment, fold) = (next, Fold::default());
+            meter.end_segment();
+            for (position, record) in records.into_iter().enumerate() {
+                fold.add(segment, (Rank::of_position(position), record), &mut meter)?;
+                meter.end_row();
             }
         }
-        Table::new(self.properties.clone(), records, total)
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &[Stage]> {
+        self.stages.split_inclusive(|stage| matches!(stage, Stage::Group(_) | Stage::Arrange(_)))
     }
 }
 
 impl Arrangement {
-    fn run(&self, records: &mut Vec<Record>, meter: &Meter<'_>) -> Result<(), SearchError> {
-        if !self.keys.is_empty() {
-            // The sort cannot be interrupted, so a few shared values must not make its keys huge.
-            let mut keys_bytes = 0;
-            for record in records.iter() {
-                let bytes = self.keys.iter().map(|(column, _)| record.cells[*column].bytes()).sum();
-                keys_bytes += bytes;
-                MADE_BYTES.check(keys_bytes)?;
-                meter.step(bytes)?;
-            }
-            records.sort_by(|left, right| self.compare(&left.cells, &right.cells));
-        }
-        records.drain(..self.offset.min(records.len()));
-        records.truncate(self.count.unwrap_or(SORTED_COUNT_DEFAULT));
-        Ok(())
+    /// How many rows it needs, with those that the offset skips.
+    pub fn end(&self) -> usize {
+        self.offset.saturating_add(self.count.unwrap_or(SORTED_COUNT_DEFAULT))
     }
-
-    fn compare(&self, left: &[Value], right: &[Value]) -> Ordering {
-        let mut orderings =
-            self.keys.iter().map(|&(column, direction)| direction.compare(&left[column], &right[column]));
-        orderings.find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
-    }
-}
-
-fn apply(
-    expression: &Expression,
-    column: usize,
-    records: &mut [Record],
-    meter: &mut Meter<'_>,
-) -> Result<(), SearchError> {
-    for Record { cells, .. } in records {
-        let value = expression.evaluate(cells, meter)?;
-        // A document's row has all its columns from the start, and a group's row grows.
-        if let Some(cell) = cells.get_mut(column) {
-            *cell = value;
-        } else {
-            meter.allocate(size_of::<Value>())?;
-            cells.reserve_exact(1);
-            cells.push(value);
-        }
-    }
-    Ok(())
-}
-
-fn filter(expression: &Expression, records: Vec<Record>, meter: &mut Meter<'_>) -> Result<Vec<Record>, SearchError> {
-    let kept = |record: Record| Ok(expression.evaluate(&record.cells, meter)?.is_true().then_some(record));
-    records.into_iter().map(kept).filter_map(Result::transpose).collect()
 }

@@ -29,6 +29,13 @@ pub(super) struct Columns {
     pub loads_all: bool,
 }
 
+/// Turns the rows of a search into records.
+pub(super) struct Reader<'a> {
+    sources: &'a [Source],
+    /// The names that are not among a record's other fields, with the columns that they fill.
+    columns: BTreeMap<&'a [u8], Vec<(usize, Reading)>>,
+}
+
 #[derive(Debug, Clone)]
 enum Source {
     Key,
@@ -115,44 +122,19 @@ impl Columns {
         Ok(())
     }
 
-    pub fn records(&self, rows: Vec<Row>, meter: &mut Meter<'_>) -> Result<Vec<Record>, SearchError> {
-        // The names that are not among a record's other fields, with the columns that they fill.
-        let mut readers: BTreeMap<&[u8], Vec<(usize, Reading)>> =
+    pub fn width(&self) -> usize {
+        self.sources.len()
+    }
+
+    pub fn reader(&self) -> Reader<'_> {
+        let mut columns: BTreeMap<&[u8], Vec<(usize, Reading)>> =
             self.properties.iter().map(|(name, _)| (&name[..], Vec::new())).collect_tree();
         for (column, source) in self.sources.iter().enumerate() {
             if let Source::Loaded(field, reading) | Source::Supplied(field, reading) = source {
-                readers.entry(field).or_default().push((column, *reading));
+                columns.entry(field).or_default().push((column, *reading));
             }
         }
-        meter.allocate(rows.len().saturating_mul(size_of::<Record>() + self.sources.len() * size_of::<Value>()))?;
-        let mut records = Vec::with_capacity(rows.len());
-        for row in rows {
-            meter.step(row.bytes())?;
-            let start = |source: &Source| match source {
-                Source::Key => Value::Text(row.key.clone()),
-                Source::Score => Value::Number(row.score),
-                Source::Loaded(..) | Source::Supplied(..) | Source::Computed => Value::Missing,
-            };
-            let mut record = Record { cells: self.sources.iter().map(start).collect(), other_fields: Vec::new() };
-            for (name, text) in row.fields {
-                let Some(columns) = readers.get(&name[..]) else {
-                    record.other_fields.push((name, text));
-                    continue;
-                };
-                for (column, reading) in columns {
-                    // A distance comes first, and hides a document's field of the same name.
-                    if matches!(record.cells[*column], Value::Missing) {
-                        if matches!(reading, Reading::LowerCase) {
-                            meter.allocate(text.len())?;
-                        }
-                        meter.step(text.len())?;
-                        record.cells[*column] = reading.value(text.clone());
-                    }
-                }
-            }
-            records.push(record);
-        }
-        Ok(records)
+        Reader { sources: &self.sources, columns }
     }
 
     /// Makes `source` the source of all columns that read `name`, and shows it first.
@@ -181,6 +163,38 @@ impl Columns {
             None => self.properties.push((Bytes::copy_from_slice(name), column)),
         }
         Ok(column)
+    }
+}
+
+impl Reader<'_> {
+    /// Takes the row's fields.
+    pub fn record(&self, row: &mut Row, meter: &mut Meter<'_>) -> Result<Record, SearchError> {
+        meter.step(row.bytes())?;
+        let start = |source: &Source| match source {
+            Source::Key => Value::Text(row.key.clone()),
+            Source::Score => Value::Number(row.score),
+            Source::Loaded(..) | Source::Supplied(..) | Source::Computed => Value::Missing,
+        };
+        let mut record = Record { cells: self.sources.iter().map(start).collect(), other_fields: Vec::new() };
+        for (name, mut text) in row.fields.drain(..) {
+            let Some(columns) = self.columns.get(&name[..]) else {
+                record.other_fields.push((name, text));
+                continue;
+            };
+            for (count, (column, reading)) in (1..).zip(columns) {
+                // A distance comes first, and hides a document's field of the same name.
+                if matches!(record.cells[*column], Value::Missing) {
+                    if matches!(reading, Reading::LowerCase) {
+                        meter.allocate(text.len())?;
+                    }
+                    meter.step(text.len())?;
+                    // The first clone of a value allocates.
+                    let text = if count == columns.len() { std::mem::take(&mut text) } else { text.clone() };
+                    record.cells[*column] = reading.value(text);
+                }
+            }
+        }
+        Ok(record)
     }
 }
 

@@ -22,4 +22,6 @@ pub(crate) enum AggregateError {
     NotANumber(String),
     #[error("Property `{0}` has no value in some row; test for it with exists()")]
     NoValue(String),
+    #[error("Another node has sent a partial result that does not fit the aggregation")]
+    Misunderstood,
 }

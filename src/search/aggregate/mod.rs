@@ -1,9 +1,10 @@
-//! `FT.AGGREGATE`. The leaders send the matching documents' rows, and the origin runs all stages over them.
+//! `FT.AGGREGATE`. Each leader runs the first stages over its matches. The origin merges those and runs the rest.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `plan.rs`, `columns.rs` | the command's words, and the properties that they name |
-//! | `aggregation.rs`, `group.rs` | running the stages; `GROUPBY` and its reducers |
+//! | `aggregation.rs`, `fold.rs` | running the stages |
+//! | `group.rs`, `reducer.rs` | `GROUPBY` and its reducers |
 //! | `expression.rs`, `evaluate.rs`, `functions.rs`, `time.rs` | the expressions of `APPLY` and `FILTER` |
 //! | `value.rs`, `table.rs` | values, rows and replies |
 //! | `limits.rs`, `error.rs` | what is refused |
@@ -16,12 +17,14 @@ mod evaluate;
 mod expression;
 #[cfg(test)]
 mod expression_tests;
+mod fold;
 mod functions;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
 mod group;
 mod limits;
 mod plan;
+mod reducer;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::limits::MADE_BYTES;
 use super::value::Value;
@@ -10,7 +11,7 @@ use crate::protocol::{Protocol, Reply};
 use crate::search::SearchError;
 use crate::search::reply::reply_results;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     /// One value for each column that has been loaded or computed.
     pub cells: Vec<Value>,
@@ -39,12 +40,8 @@ impl Table {
         let names_bytes: usize = properties.iter().map(|(name, _)| name.len()).sum();
         let mut bytes = 0;
         for record in &records {
-            bytes += size_of::<Record>() + names_bytes;
-            let others = record.other_fields.iter().map(|field| size_of_val(field) + field.0.len() + field.1.len());
-            for value_bytes in record.cells.iter().map(Value::bytes).chain(others).chain([0]) {
-                bytes += value_bytes;
-                MADE_BYTES.check(bytes)?;
-            }
+            bytes += record.bytes() + names_bytes;
+            MADE_BYTES.check(bytes)?;
         }
         records.shrink_to_fit();
         Ok(Self { properties, records: records.into(), total, bytes })
@@ -78,6 +75,22 @@ impl Table {
 }
 
 impl Record {
+    /// The size in memory, counting shared contents in full.
+    pub fn bytes(&self) -> usize {
+        let others = self.other_fields.iter().map(|field| size_of_val(field) + field.0.len() + field.1.len());
+        size_of::<Self>() + self.cells.iter().map(Value::bytes).chain(others).sum::<usize>()
+    }
+
+    /// A document's row has all its columns from the start, and a group's row grows.
+    pub fn set(&mut self, column: usize, value: Value) {
+        if let Some(cell) = self.cells.get_mut(column) {
+            *cell = value;
+        } else {
+            self.cells.reserve_exact(1);
+            self.cells.push(value);
+        }
+    }
+
     fn reply(&self, properties: &[(Bytes, usize)], reply: &mut Reply) {
         let shown = properties.iter().filter(|(_, column)| !matches!(self.cells[*column], Value::Missing));
         reply.map(shown.clone().count() + self.other_fields.len());

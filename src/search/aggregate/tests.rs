@@ -58,15 +58,25 @@ fn parse(schema: &str, command: &str) -> Result<Aggregation, SearchError> {
 fn run(command: &str, group_count: usize) -> Result<Table, SearchError> {
     let (definition, aggregation) = (definition(SCHEMA), parse(SCHEMA, command)?);
     let slots: SlotSet = Slot::all().collect();
-    let mut parts = Vec::new();
+    let (mut parts, mut folds) = (Vec::new(), Vec::new());
     for group in (0..group_count).rev() {
         let mut index = Index::new(definition.clone());
         for (key, fields) in HASHES.into_iter().rev().skip(group).step_by(group_count) {
             index.put(Prepared::new(&definition, key.into(), Hash(fields)));
         }
         parts.push(index.search(aggregation.request(), &slots, &UNLIMITED)?);
+        if aggregation.can_fold() {
+            let fold = aggregation.fold((&index, &slots), usize::MAX, &UNLIMITED, &mut |_| ())?;
+            folds.push(postcard::from_bytes(&postcard::to_stdvec(&fold).unwrap()).unwrap());
+        }
     }
-    aggregation.run(aggregation.request().merge(parts), &UNLIMITED)
+    let of_rows = aggregation.run(aggregation.request().merge(parts), &UNLIMITED);
+    if !aggregation.can_fold() {
+        return of_rows;
+    }
+    let of_folds = aggregation.merge(folds, &UNLIMITED);
+    assert_eq!(format!("{of_folds:?}"), format!("{of_rows:?}"), "{command}");
+    of_folds
 }
 
 fn wire(table: &mut Table, count_max: usize, protocol: Protocol) -> String {
@@ -158,6 +168,7 @@ fn reducers_compute_one_value_for_each_group() {
     fruit("MAX 1 @price", "10");
     fruit("AVG 1 @price", "5.33333333333");
     fruit("STDDEV 1 @price", "4.04145188433");
+    check(&[("@kind:{fruit} APPLY @price*1e200 AS p GROUPBY 0 REDUCE STDDEV 1 @p AS r", "1 [r inf]")]);
     fruit("QUANTILE 2 @price 0", "3");
     fruit("QUANTILE 2 @price 0.5", "3");
     fruit("QUANTILE 2 @price 0.7", "10");
@@ -236,9 +247,26 @@ fn a_result_counts_shared_values_each_time() {
         parse(SCHEMA, command)?.run(Part { total: 200, best_score: 0.0, rows: vec![row.clone(); 200] }, &UNLIMITED)
     };
     assert!(outcome("* LOAD 1 name").unwrap().bytes() > 200 << 20);
-    for command in ["* APPLY @name AS again", "* SORTBY 2 @name @name MAX 1"] {
+    for command in ["* APPLY @name AS again", "* SORTBY 2 @name @name MAX 200"] {
         assert!(matches!(outcome(command), Err(SearchError::Limit { max: 0x1000_0000, .. })), "{command}");
     }
+}
+
+#[test]
+fn a_group_keeps_only_what_the_result_needs() {
+    let (definition, slots) = (definition(SCHEMA), Slot::all().collect());
+    let mut index = Index::new(definition.clone());
+    (0..20_000).for_each(|n| index.put(Prepared::new(&definition, format!("{n:05}").into(), Hash(HASHES[n % 4].1))));
+    let within = |room_bytes, command| {
+        let aggregation = parse(SCHEMA, command).unwrap();
+        let fold = aggregation.fold((&index, &slots), room_bytes, &UNLIMITED, &mut |_| ())?;
+        aggregation.merge(vec![fold], &UNLIMITED).map(shown)
+    };
+    let sums = "* APPLY @price/10 AS p GROUPBY 1 @kind REDUCE SUM 1 @p AS s REDUCE STDDEV 1 @p AS d";
+    assert_eq!(within(2000, sums).unwrap(), "2 [kind fruit s 8000 d 0.329994164543] [kind root s 750 d 0]");
+    let best = "* LOAD 1 __key SORTBY 2 @price DESC LIMIT 1 2";
+    assert_eq!(within(100_000, best).unwrap(), "20000 [__key 00006 price 10] [__key 00010 price 10]");
+    assert!(matches!(within(100_000, "* LOAD 1 __key"), Err(SearchError::NeedsRoom(1_000_000..))));
 }
 
 #[test]

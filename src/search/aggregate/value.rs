@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::error::AggregateError;
 use crate::protocol::Reply;
@@ -12,7 +13,7 @@ use crate::search::error::echo;
 /// Redis prints the fractions in aggregates with this many significant digits.
 const DIGITS: i32 = 12;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Value {
     /// The document lacks the field. Replies leave it out, and only `exists` may read it in an expression.
     Missing,
@@ -23,7 +24,17 @@ pub(super) enum Value {
     Numeral(f64, Bytes),
     Text(Bytes),
     /// Never contains a list.
-    List(Arc<[Value]>),
+    List(#[serde(serialize_with = "write_items", deserialize_with = "read_items")] Arc<[Value]>),
+}
+
+/// The variants of [`Value`] without the list, so that a damaged message cannot nest without end.
+#[derive(Deserialize)]
+enum Item {
+    Missing,
+    Null,
+    Number(f64),
+    Numeral(f64, Bytes),
+    Text(Bytes),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,6 +178,21 @@ impl Direction {
             Self::Descending => right.cmp(left),
         })
     }
+}
+
+fn write_items<S: Serializer>(items: &Arc<[Value]>, serializer: S) -> Result<S::Ok, S::Error> {
+    items[..].serialize(serializer)
+}
+
+fn read_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[Value]>, D::Error> {
+    let value_of = |item| match item {
+        Item::Missing => Value::Missing,
+        Item::Null => Value::Null,
+        Item::Number(number) => Value::Number(number),
+        Item::Numeral(number, text) => Value::Numeral(number, text),
+        Item::Text(text) => Value::Text(text),
+    };
+    Ok(Vec::<Item>::deserialize(deserializer)?.into_iter().map(value_of).collect())
 }
 
 pub(super) fn parse_number(text: &[u8]) -> Option<f64> {

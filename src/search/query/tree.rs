@@ -105,7 +105,24 @@ pub(crate) struct QueryOptions<'a> {
     pub in_fields: Option<Vec<&'a [u8]>>,
 }
 
+impl Node {
+    fn field_count(&self) -> usize {
+        match self {
+            Self::All | Self::Nothing | Self::Keys(_) | Self::VectorRange(_) => 0,
+            Self::Word { fields, .. } => fields.iter().max().map_or(0, |field| field + 1),
+            Self::Tags { field, .. } | Self::Points { field, .. } | Self::Missing { field } => field + 1,
+            Self::And(operands, _) | Self::Or(operands) => operands.iter().map(Self::field_count).max().unwrap_or(0),
+            Self::Not(operand) | Self::Optional(operand) | Self::Weighted(operand, _) => operand.field_count(),
+        }
+    }
+}
+
 impl Query {
+    /// How many of the schema's fields there are, up to the last that the query looks up.
+    pub(crate) fn field_count(&self) -> usize {
+        self.vector_clauses().map(|clause| clause.field + 1).fold(self.filter.field_count(), usize::max)
+    }
+
     /// The ranges, and then KNN. A distance is identified by its clause's position in this sequence.
     pub(crate) fn vector_clauses(&self) -> impl Iterator<Item = &VectorClause> {
         self.ranges.iter().map(|range| &range.clause).chain(self.knn.iter().map(|knn| &knn.clause))

@@ -6,6 +6,7 @@ use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
 use crate::server::client::{ReplyLocation, compute_reply};
 use crate::server::state::Shared;
+use crate::task;
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
@@ -55,6 +56,7 @@ impl RequestBatch {
     /// Runs a batch's first pass. Returns how many steps it ran.
     #[inline]
     pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
+        self.steps.first().and_then(|step| step.task.row()).into_iter().for_each(|row| task::name_command(row.name));
         match self.steps.first().map(|step| &step.task) {
             Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
             _ => {

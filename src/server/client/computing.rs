@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use crate::command::WireError;
 use crate::protocol::Reply;
 use crate::raft;
 use crate::server::client::session::Session;
 use crate::server::state::{Buffer, Meter, Shared};
+
+/// A long reply is copied in parts of this size.
+const PART_BYTES: usize = 1 << 20;
 
 /// Builds a reply on another thread, once the node has room for replies. It is an error if memory runs out.
 ///
@@ -35,4 +40,20 @@ pub async fn compute_reply(
         reply
     };
     raft::blocking(work).await.ok()
+}
+
+/// Appends encoded replies. Long ones are not copied if they are the first, and otherwise other tasks get their turn
+/// between the parts of the copy.
+pub(crate) async fn append_long(reply: &mut Reply, bytes: BytesMut) {
+    if bytes.len() <= PART_BYTES {
+        return reply.append_raw(&bytes);
+    } else if reply.is_empty() && !reply.is_discarded() && reply.meter().is_none() {
+        *reply.buffer_mut() = bytes;
+        return;
+    }
+    reply.make_room(bytes.len());
+    for part in bytes.chunks(PART_BYTES) {
+        reply.append_raw(part);
+        tokio::task::yield_now().await;
+    }
 }

@@ -17,6 +17,7 @@ mod tracking;
 mod transaction;
 mod write_sampler;
 
+pub(crate) use computing::append_long;
 pub use computing::compute_reply;
 pub use notifications::notify_clients;
 pub(crate) use output::growing_reply_bytes_max;

@@ -321,21 +321,6 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Appends `bytes` without sending anything. Other tasks get their turn between the parts of a long copy.
-    pub async fn append_long(&mut self, bytes: BytesMut) {
-        if bytes.len() > SMALL_BYTES && self.reply.is_empty() {
-            *self.reply.buffer_mut() = bytes;
-            return;
-        }
-        self.reply.buffer_mut().reserve(bytes.len());
-        for part in bytes.chunks(SMALL_BYTES) {
-            self.reply.append_raw(part);
-            if part.len() == SMALL_BYTES {
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-
     /// Sends until the next part of a long reply may be copied. That is when the socket has taken all earlier parts,
     /// unless further requests wait: those run as long as there is room, whether or not the client reads. Cancel-safe.
     pub async fn pace(&mut self, bytes_max: usize) -> io::Result<()> {

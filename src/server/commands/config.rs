@@ -148,6 +148,7 @@ fn changes<'a>(args: &Args<'a>) -> Result<Vec<(&'a str, &'a str)>, WireError> {
 
 fn reset_statistics(shared: &Shared) {
     shared.stats.reset();
+    crate::task::reset_longest_stretch();
     let counters: Vec<_> =
         shared.replication.replicas.groups().iter().map(|group| group.keyspace().counters()).collect();
     let (hits, misses) = lookups(shared);

@@ -4,16 +4,17 @@
 //! (`per_group/labels.rs`), and each slot is covered once.
 
 use crate::acl::Permissions;
-use crate::command::{self, Argv, FoundSeries, LabelCommand, LabelError, LabelQuery, Row, WireError};
+use crate::command::{self, Argv, FoundGroups, FoundSeries, LabelCommand, LabelError, LabelQuery, Row, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::server::client::{compute_reply, offload_if_long};
+use crate::server::client::{append_long, compute_reply, offload_if_long};
 use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Labelled, Question, Task, read_slots};
+use crate::server::per_group::{Covered, Labelled, Question, Task, read_slots};
 use crate::slot::SlotSet;
+use crate::task;
 
 pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     match answer(which, args, context).await {
-        Ok(reply) => context.reply.append_raw(reply.buffer()),
+        Ok(reply) => append_long(context.reply, reply.into_bytes()).await,
         Err(error) => error.reply(context.reply),
     }
 }
@@ -33,26 +34,23 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     // The series share the room of searches' rows, which is kept until they have become the reply.
     let group_count = shared.replication.replicas.topology().groups().len();
     let mut room = shared.searches.rows.at_once(group_count);
-    let found = loop {
-        let task = Task::Labels { room_bytes: room.group_bytes };
+    let reduces = query.has_groups() && current >= Task::LabelGroups { room_bytes: 0 }.level();
+    let parts = loop {
+        let room_bytes = room.group_bytes;
+        let task = if reduces { Task::LabelGroups { room_bytes } } else { Task::Labels { room_bytes } };
         let question = |slots| Question::Slots(slots, task).words(&words);
-        let (mut found, mut needed_bytes) = (Vec::new(), None);
-        for part in read_slots::<Labelled>(shared, session, (row, args), SlotSet::ALL, question).await? {
-            match part.value {
-                Labelled::Found(series) => found.extend(series),
-                Labelled::NeedsRoom(bytes) => needed_bytes = needed_bytes.max(Some(bytes)),
-            }
-        }
-        let Some(needed_bytes) = needed_bytes else { break found };
-        drop(found);
+        let parts = read_slots::<Labelled>(shared, session, (row, args), SlotSet::ALL, question).await?;
+        let needed = |part: &Covered<_>| if let Labelled::NeedsRoom(bytes) = part.value { Some(bytes) } else { None };
+        let Some(needed_bytes) = parts.iter().filter_map(needed).max() else { break parts };
+        task::drop_elsewhere(parts);
         room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.check_again(row, args, shared)?;
     let permissions = session.permissions.clone();
     let write = move |reply: &mut Reply| {
-        let permitted = readable(found, which, &permissions, (row, &request.args()));
-        if let Err(error) = permitted.and_then(|found| query.reply(found, reply)) {
+        let permitted = readable(parts, which, &permissions, (row, &request.args()));
+        if let Err(error) = permitted.and_then(|(found, reduced)| query.reply(found, reduced, reply)) {
             reply.truncate(0);
             error.reply(reply);
         }
@@ -63,16 +61,22 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
 /// § TS.QUERYINDEX leaves out the keys that the user may not read. The other commands fail instead, as in Redis,
 /// because a sum over some of the series would look like one over all.
 fn readable(
-    mut found: Vec<FoundSeries>,
+    parts: Vec<Covered<Labelled>>,
     which: LabelCommand,
     permissions: &Permissions,
     command: (&Row, &Args<'_>),
-) -> Result<Vec<FoundSeries>, WireError> {
-    let count = found.len();
-    found.retain(|series| permissions.allows_reading(command, &series.key));
-    if found.len() == count || which == LabelCommand::QueryIndex {
-        Ok(found)
-    } else {
-        Err(LabelError::Unreadable.into())
+) -> Result<(Vec<FoundSeries>, Vec<FoundGroups>), WireError> {
+    let (mut found, mut reduced) = (Vec::new(), Vec::new());
+    for part in parts {
+        match part.value {
+            Labelled::Found(series) if found.is_empty() => found = series,
+            Labelled::Found(series) => found.extend(series),
+            Labelled::Grouped(groups) => reduced.push(groups),
+            Labelled::NeedsRoom(_) => unreachable!("the question was repeated"),
+        }
     }
+    let (count, is_readable) = (found.len(), |key: &[u8]| permissions.allows_reading(command, key));
+    found.retain(|series| is_readable(&series.key));
+    let has_all = found.len() == count && reduced.iter().flat_map(FoundGroups::keys).all(|key| is_readable(key));
+    if has_all || which == LabelCommand::QueryIndex { Ok((found, reduced)) } else { Err(LabelError::Unreadable.into()) }
 }

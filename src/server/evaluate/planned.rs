@@ -62,7 +62,8 @@ pub async fn propose_planned(
         planned.requests[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp))
             && sender.send(Boottime::now().saturating_since(began)).is_ok()
     };
-    let chunk = group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, plan_all);
+    let chunk =
+        group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, series.clone(), plan_all);
     let Ok(mut chunk) = chunk else { return Attempt::NotDone };
     chunk.follows = session.answered_by(group.id());
     chunk.trace = session.sampler.trace_chunk();

@@ -15,7 +15,6 @@ use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Series};
 use crate::server::evaluate::run::answer_all;
 use crate::server::leader::Attempt;
 use crate::server::state::Shared;
-use crate::slot::KeySlot;
 
 /// What a group has made of a series.
 #[must_use = "the session has to take it in"]
@@ -113,8 +112,8 @@ impl Reach for Series {
         self.all().any(|request| request.watched().is_some())
     }
 
-    fn names_any(&self, key_slots: &[KeySlot]) -> bool {
-        self.all().any(|request| request.names_any(|key| key_slots.binary_search(&KeySlot::of_key(key)).is_ok()))
+    fn names_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.all().any(|request| request.names_any(test))
     }
 }
 

@@ -53,6 +53,7 @@ enum NotRun {
 impl Running<'_, '_> {
     /// Runs EVAL, FCALL or one of their kin, and appends its reply.
     pub fn script(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        crate::task::name_command(row.name);
         self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
         let Some(program) = self.program(row, args, reply)? else { return Ok(()) };
         let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);

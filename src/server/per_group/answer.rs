@@ -11,7 +11,7 @@ use crate::group::{Group, NoLeader};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
 use crate::raft;
-use crate::server::client::Session;
+use crate::server::client::{Session, offload_if_long};
 use crate::server::leader::{Attempt, refusal_of_flush};
 use crate::server::per_group::keyed::{Failure, run_command, submit_write};
 use crate::server::per_group::labels::find_series;
@@ -56,10 +56,16 @@ pub async fn answer_for_group(
         }
         Some(Question::Slots(slots, Task::Search { version, room_bytes })) => {
             let queries = args.get(1).unwrap_or_default();
-            outcome_of(Box::pin(search_group(shared, session, group, (slots, version, room_bytes), queries)).await)
+            let searched = Box::pin(search_group(shared, session, group, (slots, version, room_bytes), queries)).await;
+            let bytes = searched.as_ref().map_or(0, |searched| searched.value.bytes());
+            offload_if_long(bytes, move || outcome_of(searched)).await.unwrap_or(Attempt::NotDone)
         }
-        Some(Question::Slots(slots, Task::Labels { room_bytes })) if args.len() > 1 => {
-            outcome_of(Box::pin(find_series(shared, session, group, (slots, room_bytes), &args.behind(1))).await)
+        Some(Question::Slots(slots, task @ (Task::Labels { room_bytes } | Task::LabelGroups { room_bytes })))
+            if args.len() > 1 =>
+        {
+            let asked = (slots, room_bytes, task.level());
+            let found = Box::pin(find_series(shared, session, group, asked, &args.behind(1))).await;
+            raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {
@@ -73,9 +79,11 @@ pub async fn answer_for_group(
         }
         Some(Question::LacksMemory(bytes)) => outcome_of(Ok::<_, Failure>(group.lacks_memory(|| bytes))),
         Some(Question::Digest) => outcome_of(digest(group.clone()).await),
-        Some(Question::Slots(_, Task::Scan { .. } | Task::Flush { .. } | Task::Labels { .. })) | None => {
-            outcome_of(Err::<(), _>(WireError::Misunderstood))
-        }
+        Some(Question::Slots(
+            _,
+            Task::Scan { .. } | Task::Flush { .. } | Task::Labels { .. } | Task::LabelGroups { .. },
+        ))
+        | None => outcome_of(Err::<(), _>(WireError::Misunderstood)),
     }
 }
 

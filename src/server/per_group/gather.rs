@@ -6,13 +6,14 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::GroupId;
 use crate::collections::SortedMap;
 use crate::command::{Row, WireError};
 use crate::protocol::{Args, OwnedArgs};
-use crate::server::client::Session;
+use crate::server::client::{Session, offload_if_long};
 use crate::server::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::server::per_group::asking::ask_each;
 use crate::server::per_group::keyed::Merge;
@@ -30,7 +31,7 @@ pub enum WriteError {
 }
 
 /// `command` is what the user must be allowed to run. `words` makes the question for one group's share of the slots.
-pub async fn read_slots<T: DeserializeOwned>(
+pub async fn read_slots<T: DeserializeOwned + Send + 'static>(
     shared: &Arc<Shared>,
     session: &mut Session,
     command: (&'static Row, &Args<'_>),
@@ -46,7 +47,7 @@ pub async fn read_slots<T: DeserializeOwned>(
 }
 
 /// Like [`read_slots`].
-pub async fn write_slots<T: DeserializeOwned>(
+pub async fn write_slots<T: DeserializeOwned + Send + 'static>(
     shared: &Arc<Shared>,
     session: &mut Session,
     command: (&'static Row, &Args<'_>),
@@ -69,7 +70,7 @@ pub async fn write_slots<T: DeserializeOwned>(
 }
 
 /// Gives up with CLUSTERDOWN when no slot has been covered for as long as a request may be parked.
-async fn gather<T: DeserializeOwned>(
+async fn gather<T: DeserializeOwned + Send + 'static>(
     shared: &Arc<Shared>,
     session: &mut Session,
     (row, args): (&'static Row, &Args<'_>),
@@ -93,7 +94,7 @@ async fn gather<T: DeserializeOwned>(
                 shared.clients.budget.admit_copies(reply.len(), Use::Other).await.map_err(WriteError::Refused)?;
             }
             match outcome {
-                Attempt::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
+                Attempt::Done(reply) => match decode(reply).await {
                     Ok(part) if part.slots.is_empty() => (),
                     Ok(part) => {
                         if is_write {
@@ -122,6 +123,11 @@ async fn gather<T: DeserializeOwned>(
         }
         session.check_again(row, args, shared).map_err(|error| WriteError::Refused(error.into()))?;
     }
+}
+
+async fn decode<T: DeserializeOwned + Send + 'static>(reply: BytesMut) -> Result<Covered<T>, WireError> {
+    // The work is dropped only when the node stops.
+    offload_if_long(reply.len(), move || decode_answer(&reply)).await.ok_or(WireError::Misunderstood)?
 }
 
 fn by_group(slots: &SlotSet, shared: &Shared) -> SortedMap<GroupId, SlotSet> {

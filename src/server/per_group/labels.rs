@@ -7,17 +7,20 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Boottime;
-use crate::command::{self, Argv, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError};
+use crate::command::{
+    self, Argv, FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError,
+};
 use crate::group::Group;
-use crate::keyspace::Time;
+use crate::keyspace::{Time, ValueType};
 use crate::protocol::{Args, OwnedArgs};
 use crate::raft;
 use crate::server::client::Session;
 use crate::server::per_group::keyed::Failure;
-use crate::server::per_group::question::Covered;
+use crate::server::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
 use crate::server::per_group::reads::read_leading;
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
+use crate::task;
 
 /// How long a query may run in one group. It holds up no write meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -27,41 +30,56 @@ pub(crate) enum Labelled {
     Found(Vec<FoundSeries>),
     /// The series would take about so many bytes. The origin has to ask again with more room.
     NeedsRoom(usize),
+    /// Only in answer to a `Task::LabelGroups`.
+    Grouped(FoundGroups),
+}
+
+impl Labelled {
+    fn level(&self) -> u16 {
+        match self {
+            Self::Found(_) | Self::NeedsRoom(_) => ValueType::TimeSeries.level(),
+            Self::Grouped(_) => PARTIAL_RESULTS_LEVEL,
+        }
+    }
 }
 
 /// § Once the leadership is confirmed, the replica has every write that was acknowledged before the call, and its
 /// buckets only move forward from there. A slot that arrives later brings all its earlier writes. So the long read that
-/// follows needs no lease.
+/// follows needs no lease. `level` is that of the question's task.
 pub(super) async fn find_series(
     shared: &Shared,
     session: &Session,
     group: &Arc<Group>,
-    (wanted, room_bytes): (SlotSet, usize),
+    (wanted, room_bytes, level): (SlotSet, usize, u16),
     args: &Args<'_>,
 ) -> Result<Covered<Labelled>, Failure> {
-    let Run::Node(NodeCommand::Labels(which)) = command::table::resolve(args)?.run else {
+    let row = command::table::resolve(args)?;
+    let Run::Node(NodeCommand::Labels(which)) = row.run else {
         return Err(WireError::Misunderstood.into());
     };
+    let reduces = level >= Labelled::Grouped(FoundGroups::default()).level();
     let time = Time { marking: session.marking(shared), ..read_leading(group, Group::time).await? };
     let permit = shared.computing.clone().acquire_owned().await.map_err(|_| Failure::NotDone)?;
+    task::name_command(row.name);
     let (words, replica, database) = (OwnedArgs::copy(args), group.clone(), session.database);
     let find = move || {
         let (_permit, began) = (permit, Boottime::now());
         let is_over = || Boottime::now().saturating_since(began) > QUERY_TIME_MAX;
         let is_loading = || replica.is_following() && replica.lacks_snapshot();
         let query = LabelQuery::parse(which, Argv::of_request(words.args()))?;
-        let scope = LabelScope { keyspace: replica.keyspace(), database, time, room_bytes, is_over: &is_over };
+        let scope = LabelScope { keyspace: replica.keyspace(), database, time, room_bytes, reduces, is_over: &is_over };
         let part = (!is_loading()).then(|| query.find(&wanted, &scope));
         // § A new snapshot of a followed Redis may have begun to replace the keys during the read.
         part.filter(|_| !is_loading()).ok_or(WireError::Loading)?
     };
-    let LabelPart { slots, series, needs_stamp, needed_bytes, .. } =
+    let LabelPart { slots, series, groups, needs_stamp, needed_bytes, .. } =
         raft::blocking(find).await.map_err(|_| Failure::NotDone)??;
     if let Some(bytes) = needed_bytes {
+        task::drop_elsewhere((series, groups));
         return Ok(Covered { slots: wanted, value: Labelled::NeedsRoom(bytes) });
     }
     if needs_stamp {
         group.stamp().await;
     }
-    Ok(Covered { slots, value: Labelled::Found(series) })
+    Ok(Covered { slots, value: if reduces { Labelled::Grouped(groups) } else { Labelled::Found(series) } })
 }

@@ -20,6 +20,9 @@ use crate::server::per_group::progress::Durability;
 use crate::server::per_group::slices::KeyFilter;
 use crate::slot::SlotSet;
 
+/// From this feature level on, leaders reduce their rows and series before they send them.
+pub(super) const PARTIAL_RESULTS_LEVEL: u16 = 5;
+
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Question<'a> {
     /// Runs the task on those of the slots that the group owns. The answer is a [`Covered`].
@@ -58,6 +61,8 @@ pub enum Task<'a> {
     Search { version: u64, room_bytes: usize },
     /// The `Labelled` of a query of time series by label, whose series may take `room_bytes`.
     Labels { room_bytes: usize },
+    /// The same for a query with GROUPBY, whose series the leader reduces.
+    LabelGroups { room_bytes: usize },
 }
 
 impl Task<'_> {
@@ -67,6 +72,7 @@ impl Task<'_> {
             Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => CONFIG_LEVEL,
             Self::Search { .. } => SEARCH_LEVEL,
             Self::Labels { .. } => ValueType::TimeSeries.level(),
+            Self::LabelGroups { .. } => PARTIAL_RESULTS_LEVEL,
         }
     }
 }
@@ -88,7 +94,7 @@ pub struct Drawn {
 }
 
 impl Question<'_> {
-    /// The words to send. `command` is empty except for [`Task::Command`], [`Task::Search`] and [`Task::Labels`].
+    /// The words to send. `command` is empty except for [`Task::Command`], searches and queries by label.
     pub fn words(&self, command: &[&[u8]]) -> OwnedArgs {
         let question = postcard::to_stdvec(self).expect("plain data encodes");
         OwnedArgs::from_words(&[&[&question[..]], command].concat())
@@ -101,11 +107,12 @@ pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {
 
 pub(super) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {
     let mut reply = Reply::new(Protocol::Resp2);
-    match answer {
-        Ok(value) => reply.bulk(&postcard::to_stdvec(&value).expect("plain data encodes")),
+    // The value is dropped before its encoding is copied.
+    match answer.map(|value| postcard::to_stdvec(&value).expect("plain data encodes")) {
+        Ok(encoded) => reply.bulk(&encoded),
         Err(error) => error.reply(&mut reply),
     }
-    reply.take()
+    reply.into_bytes()
 }
 
 pub fn decode_answer<T: DeserializeOwned>(reply: &[u8]) -> Result<T, WireError> {

@@ -11,19 +11,20 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::clock::Boottime;
-use crate::cluster::GroupId;
+use crate::cluster::{GroupId, SEARCH_LEVEL};
 use crate::command::{IndexError, WireError};
-use crate::group::{Group, IndexFailure, IndexFigures, IndexId, Purse};
+use crate::group::{Fields, Group, IndexFailure, IndexFigures, IndexId, Purse};
 use crate::ledger::POLL_INTERVAL;
 use crate::search::{Aggregation, Allowance, Budget, Content, Definition, Index, IndexStats, Request, SearchError};
 use crate::server::client::Session;
 use crate::server::per_group::keyed::Failure;
-use crate::server::per_group::question::{Covered, owned_among};
+use crate::server::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
 use crate::server::state::{ROOM_WAIT_MAX, Shared};
 use crate::slot::SlotSet;
+use crate::task;
 
-/// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up the index's
-/// updates, and in the end the group's writes.
+/// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up its index's
+/// updates, and in the end the writes of that index's keys.
 const QUERY_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a search waits for an index that is being built. § This is no parking, so it does not end in CLUSTERDOWN.
@@ -62,6 +63,8 @@ pub(crate) enum QueryKind {
     /// [`IndexReport`], and one more byte if the index is suspended, which release 0.4 ignores. It is the only query of
     /// its question.
     Report,
+    /// The words after `FT.AGGREGATE name`. A `Fold`.
+    Fold(Vec<Bytes>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -84,6 +87,32 @@ pub(crate) struct IndexReport {
     pub stale_bucket_count: usize,
 }
 
+impl QueryKind {
+    /// The feature level that introduced it.
+    pub fn level(&self) -> u16 {
+        match self {
+            Self::Search(_) | Self::Aggregate(_) | Self::Keys(_) | Self::TagValues(_) | Self::Report => SEARCH_LEVEL,
+            Self::Fold(_) => PARTIAL_RESULTS_LEVEL,
+        }
+    }
+
+    fn command(&self) -> &'static str {
+        match self {
+            Self::Search(_) => "ft.search",
+            Self::Aggregate(_) | Self::Fold(_) => "ft.aggregate",
+            Self::Keys(_) => "ft.dropindex",
+            Self::TagValues(_) => "ft.tagvals",
+            Self::Report => "ft.info",
+        }
+    }
+}
+
+impl Searched {
+    pub fn bytes(&self) -> usize {
+        if let Self::Found(answers) = self { answers.iter().flatten().map(Bytes::len).sum() } else { 0 }
+    }
+}
+
 /// The time that a query with this TIMEOUT may take. 0 asks for the longest.
 pub(crate) fn query_time_max(timeout_ms: Option<u64>) -> Duration {
     match timeout_ms {
@@ -102,6 +131,7 @@ pub(super) async fn search_group(
     encoded: &[u8],
 ) -> Result<Covered<Searched>, Failure> {
     let queries: Vec<Query> = postcard::from_bytes(encoded).map_err(|_| WireError::Misunderstood)?;
+    task::name_command(queries.first().ok_or(WireError::Misunderstood)?.kind.command());
     // § A leader that is behind the origin waits.
     let catalog = shared.replication.settings.catalog_from(version).await.ok_or(Failure::NotDone)?;
     let with_definition = |query: Query| {
@@ -120,23 +150,27 @@ pub(super) async fn search_group(
         || if group.keyspace().counters().keys <= FEW_KEYS_MAX { FEW_KEYS_WAIT_MAX } else { REPORT_WAIT_MAX };
     let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| report_wait());
     let (queries, mut deadline, mut pause) = (Arc::new(queries), None, POLL_INTERVAL);
+    // FT.INFO and DD are about the whole index.
+    let is_whole = queries.iter().any(|(query, _)| matches!(query.kind, QueryKind::Report | QueryKind::Keys(_)));
+    let mut fields = if is_whole { Fields::All } else { Fields::Filled };
     let read = loop {
         let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
         let (queries, memory) = (queries.clone(), Purse::new(&shared.searches.ledger));
-        let reading = group.read_indexes_of(ids, wanted, wait_max, move |indexes, slots| {
+        let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
             let run =
                 Run { group: group_id, slots, began: Boottime::now(), memory, room_bytes, bytes: 0, keys: Vec::new() };
             run.answer_all(&queries, indexes)
         });
         match reading.await {
-            Ok((slots, Some(found))) => break Ok((slots, found)),
+            Ok((slots, Ok(found))) => break Ok((slots, found)),
             Err(failure) => break Err(failure),
+            Ok((_, Err(SearchError::Unfilled))) => fields = Fields::All,
             // § A query waits for memory without the indexes' lock, since cuts free memory.
-            Ok((_, None)) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + ROOM_WAIT_MAX) => {
+            Ok((_, Err(_))) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + ROOM_WAIT_MAX) => {
                 pause *= 2;
                 tokio::time::sleep(pause).await;
             }
-            Ok((_, None)) => return Err(WireError::Relayed(SearchError::NoMemory.to_string()).into()),
+            Ok((_, Err(error))) => return Err(WireError::Relayed(error.to_string()).into()),
         }
     };
     match (read, report_id) {
@@ -189,24 +223,24 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Also returns the keys to be marked as read. `None` if this node has no memory for the answers now.
+    /// Also returns the keys to be marked as read. Fails if the queries have to wait for memory or for a field.
     fn answer_all<C: Content>(
         mut self,
         queries: &[(Query, Arc<Definition>)],
         indexes: &[&Index<C>],
-    ) -> Option<(Searched, Vec<Bytes>)> {
+    ) -> Result<(Searched, Vec<Bytes>), SearchError> {
         let mut answers = Vec::new();
         for ((query, definition), index) in queries.iter().zip(indexes) {
             match self.answer(&query.kind, definition, index) {
-                Err(SearchError::NoMemory) => return None,
+                Err(error @ (SearchError::NoMemory | SearchError::Unfilled)) => return Err(error),
                 Err(SearchError::NeedsRoom(bytes)) => {
                     let bytes = (self.bytes + bytes) / (answers.len() + 1) * queries.len();
-                    return Some((Searched::NeedsRoom(bytes), Vec::new()));
+                    return Ok((Searched::NeedsRoom(bytes), Vec::new()));
                 }
                 answer => answers.push(answer.map_err(|error| error.to_string())),
             }
         }
-        Some((Searched::Found(answers), self.keys))
+        Ok((Searched::Found(answers), self.keys))
     }
 
     fn answer<C: Content>(
@@ -221,22 +255,36 @@ impl Run<'_> {
         }
         let (began, slots, room_bytes) = (self.began, self.slots, self.room_bytes.saturating_sub(self.bytes));
         let memory = &self.memory;
+        let is_late =
+            |request: &Request| Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
         let search = |request: &Request| {
-            let time_max = query_time_max(request.timeout_ms());
-            let is_over = || Boottime::now().saturating_since(began) > time_max;
+            let is_over = || is_late(request);
             let part = index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over, memory })?;
             memory.spend(ANSWER_COPIES * part.rows.iter().map(|row| row.bytes() - size_of_val(row)).sum::<usize>())?;
             Ok::<_, SearchError>(part)
         };
+        let mut mark = |key: &[u8]| {
+            if self.keys.len() < MARKED_COUNT_MAX {
+                self.keys.push(Bytes::copy_from_slice(key));
+            }
+        };
         let mut search_and_mark = |request: &Request| {
             let part = search(request)?;
-            self.keys.extend(part.rows.iter().take(MARKED_COUNT_MAX - self.keys.len()).map(|row| row.key.clone()));
+            part.rows.iter().for_each(|row| mark(&row.key));
             Ok::<_, SearchError>(encode(&part))
         };
         let encoded = match kind {
             QueryKind::Search(words) => search_and_mark(&Request::parse(definition, &borrowed(words))?)?,
             QueryKind::Aggregate(words) => {
                 search_and_mark(Aggregation::parse(definition, &borrowed(words))?.request())?
+            }
+            QueryKind::Fold(words) => {
+                let aggregation = Aggregation::parse(definition, &borrowed(words))?;
+                let (is_over, spent_bytes) = (|| is_late(aggregation.request()), memory.spent_bytes());
+                let fold =
+                    aggregation.fold((index, slots), room_bytes, &Budget { is_over: &is_over, memory }, &mut mark)?;
+                memory.reserve(memory.spent_bytes() - spent_bytes)?;
+                encode(&fold)
             }
             QueryKind::Keys(count_max) => encode(&search(&Request::for_keys(definition, *count_max))?),
             QueryKind::TagValues(field) => {

@@ -22,7 +22,7 @@ use crate::command::{NodeCommand, Row, Run, Target, WireError};
 use crate::protocol::{OwnedArgs, Reply};
 use crate::raft::CHUNK_BYTES_MAX;
 use crate::server::batch::STEP_COUNT_MAX;
-use crate::server::client::{Flow, Queued, ReplyMode, offload_if_long};
+use crate::server::client::{Flow, Queued, ReplyMode, append_long, offload_if_long};
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
 use crate::server::evaluate::{Answer, Piece, Request, Work};
@@ -288,10 +288,10 @@ impl Pipeline<'_, '_> {
         }
         for piece in answer.pieces {
             match piece {
-                Piece::Reply(bytes) => self.output.append_long(bytes).await,
+                Piece::Reply(bytes) => append_long(&mut self.output.reply, bytes).await,
                 Piece::Command(number) if let Some(reply) = searched.get_mut(number).and_then(Option::take) => {
                     self.shared.stats.count_reply(request.commands()[number].row, reply.buffer(), Duration::ZERO);
-                    self.output.reply.append_raw(reply.buffer());
+                    append_long(&mut self.output.reply, reply.into_bytes()).await;
                 }
                 Piece::Command(number) => {
                     tokio::task::consume_budget().await;

@@ -17,13 +17,16 @@ use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
 use crate::server::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::server::blocking::BlockingCommand;
-use crate::server::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, assemble, bytes_of};
+use crate::server::client::{
+    Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of,
+};
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::Dispatch;
 use crate::server::leader::{Deadline, Detour, Subject, find_leader};
 use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
+use crate::task;
 
 #[derive(Debug)]
 pub struct Pipeline<'a, 'o> {
@@ -407,6 +410,7 @@ impl Pipeline<'_, '_> {
     pub(super) async fn run_barrier(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let began = Boottime::now();
+        task::name_command(row.name);
         self.session.client.mark_active(began, self.shared.stats.number(row));
         if self.session.reply_mode == ReplyMode::SkipNext {
             self.session.reply_mode = ReplyMode::SkipThis;
@@ -464,7 +468,7 @@ impl Pipeline<'_, '_> {
             self.session.end_blocking_read(invalidation_count, target.row, &args, self.shared);
         }
         let mark = self.output.reply.len();
-        self.output.append_long(reply).await;
+        append_long(&mut self.output.reply, reply).await;
         self.mute(mark);
         Flow::Continue
     }

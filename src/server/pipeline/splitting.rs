@@ -10,12 +10,14 @@ use crate::command::Row;
 use crate::server::client::Flow;
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::request_pipeline::Pipeline;
+use crate::task;
 
 impl Pipeline<'_, '_> {
     /// As for every command with keys, the time spent waiting does not count as the command's.
     pub(super) async fn run_split(&mut self, request: usize, row: &'static Row) -> Flow {
         let (args, mark) = (self.requests.get(request, self.bytes), self.output.reply.len());
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
+        task::name_command(row.name);
         self.show_to_monitors(request);
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         // Boxed, because its state would make every connection's task larger.

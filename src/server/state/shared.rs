@@ -268,6 +268,7 @@ impl Shared {
         let (node, replication) = (&self.stats.node, &self.replication);
         let process = UsageFigures::read();
         node.cpu_seconds.set(process.cpu_user_seconds + process.cpu_system_seconds);
+        node.worker_stretch_seconds.set(crate::task::recent_stretch_time().as_secs_f64());
         node.memory_resident_bytes.set(process.resident_bytes as f64);
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
         node.topology_epoch.set(replication.replicas.topology().epoch().0 as f64);

@@ -9,6 +9,7 @@ mod idempotent_producers;
 mod json_and_bloom;
 mod json_model;
 mod json_paths;
+mod long_queries;
 mod long_work;
 mod rules_across_slots;
 mod search;

@@ -186,12 +186,14 @@ fn late_samples_beyond_a_command_s_work_are_refused_and_can_be_sent_again() {
     let client = &mut cluster.nodes[0].connect();
     client.set_timeout(std::time::Duration::from_secs(120));
     check_contains(client, &[("TS.CREATE {t}a", "OK"), ("TS.CREATE {t}b", "OK")]);
-    check_contains(client, &[("TS.CREATERULE {t}a {t}b AGGREGATION avg 86400000", "OK")]);
+    check_contains(client, &[("TS.CREATERULE {t}a {t}b AGGREGATION avg 200000", "OK")]);
     let samples =
         |times: &mut dyn Iterator<Item = u32>| times.map(|time| format!(" {{t}}a {time} 1")).collect::<String>();
-    check_contains(client, &[(&format!("TS.MADD{}", samples(&mut (0..200_000).step_by(2))), "199998")]);
-    let reply = call(client, &format!("TS.MADD{} {{t}}a 300000 1", samples(&mut (1..4000).step_by(2))));
-    assert!(reply.starts_with("1 3 5 ") && reply.ends_with("send this one again 300000"), "{reply:.100}");
+    check_contains(client, &[(&format!("TS.MADD{}", samples(&mut (0..400_000).step_by(2))), "399998")]);
+    // Consecutive samples of one bucket would share their work.
+    let mut alternating = (1..4000).step_by(4).flat_map(|time| [time, time + 200_000]);
+    let reply = call(client, &format!("TS.MADD{} {{t}}a 500000 1", samples(&mut alternating)));
+    assert!(reply.starts_with("1 200001 5 ") && reply.ends_with("send this one again 500000"), "{reply:.100}");
     check_contains(client, &[("TS.MADD {t}a 3999 1", "3999")]);
 }
 

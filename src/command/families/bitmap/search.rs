@@ -9,8 +9,8 @@ use crate::keyspace::SharedValue;
 use crate::protocol::Reply;
 
 commands! { [Bitmap]
-    "bitcount" -2 [Readonly] key(1, Read) read(bitcount);
-    "bitpos"   -3 [Readonly] key(1, Read) read(bitpos);
+    "bitcount" -2 [Readonly] key(1, Read) long_read(bitcount);
+    "bitpos"   -3 [Readonly] key(1, Read) long_read(bitpos);
 }
 
 /// An inclusive range as a client gives it: a negative bound counts from the string's end.

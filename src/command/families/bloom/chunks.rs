@@ -14,7 +14,7 @@ use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES, rest_of_array
 use crate::protocol::Reply;
 
 commands! { [Bloom]
-    "bf.scandump"  3 [Readonly]      key(1, Read) read(bf_scandump);
+    "bf.scandump"  3 [Readonly]      key(1, Read) long_read(bf_scandump);
     "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_peak);
 }
 

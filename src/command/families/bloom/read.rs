@@ -7,8 +7,8 @@ use crate::keyspace::types::bloom::{BloomFilter, Layer};
 use crate::protocol::{Protocol, Reply};
 
 commands! { [Bloom]
-    "bf.exists"   3 [Readonly Fast] key(1, Read) read(bf_exists);
-    "bf.mexists" -3 [Readonly Fast] key(1, Read) read(bf_mexists);
+    "bf.exists"   3 [Readonly Fast] key(1, Read) long_read(bf_exists);
+    "bf.mexists" -3 [Readonly Fast] key(1, Read) long_read(bf_mexists);
     "bf.card"     2 [Readonly Fast] key(1, Peek) read(bf_card);
     "bf.info"    -2 [Readonly Fast] key(1, Peek) read(bf_info);
     "bf.debug"    2 [Readonly Fast] key(1, Peek) read(bf_debug);

@@ -12,7 +12,7 @@ use crate::protocol::Reply;
 
 commands! { [CountMin]
     "cms.incrby" -4 [Write DenyOom] key(1, Update) counted_write(532, cms_incrby, 65) by_keys(incrby_peak);
-    "cms.query"  -3 [Readonly]      key(1, Read) read(cms_query);
+    "cms.query"  -3 [Readonly]      key(1, Read) long_read(cms_query);
 }
 
 /// The most work of one command, in bytes that could be copied meanwhile. It takes a few seconds.

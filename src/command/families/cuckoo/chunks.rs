@@ -15,7 +15,7 @@ use crate::keyspace::types::pages::rest_of_array;
 use crate::protocol::Reply;
 
 commands! { [Cuckoo]
-    "cf.scandump"  3 [Readonly Fast] key(1, Read) read(cf_scandump);
+    "cf.scandump"  3 [Readonly Fast] key(1, Read) long_read(cf_scandump);
     "cf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(527, cf_loadchunk) by_keys(loadchunk_peak);
 }
 

@@ -7,9 +7,9 @@ use crate::keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Head
 use crate::protocol::Reply;
 
 commands! { [Cuckoo]
-    "cf.exists"   3 [Readonly Fast] key(1, Read) read(cf_exists);
-    "cf.mexists" -3 [Readonly Fast] key(1, Read) read(cf_mexists);
-    "cf.count"    3 [Readonly Fast] key(1, Read) read(cf_count);
+    "cf.exists"   3 [Readonly Fast] key(1, Read) long_read(cf_exists);
+    "cf.mexists" -3 [Readonly Fast] key(1, Read) long_read(cf_mexists);
+    "cf.count"    3 [Readonly Fast] key(1, Read) long_read(cf_count);
     "cf.info"     2 [Readonly Fast] key(1, Peek) read(cf_info);
     "cf.debug"    2 [Readonly Fast] key(1, Peek) read(cf_debug);
 }

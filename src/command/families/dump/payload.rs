@@ -19,7 +19,7 @@ use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::rdb::{self, DumpError, Footprint, Input, Output, Version, check_trailer, stated_version, with_trailer};
 
 commands! { [Keyspace]
-    "dump"     2 [Readonly]      key(1, Read) tips(Varies) read(dump);
+    "dump"     2 [Readonly]      key(1, Read) tips(Varies) long_read(dump);
     "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_peak);
 }
 

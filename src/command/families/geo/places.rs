@@ -12,9 +12,9 @@ use crate::protocol::Reply;
 
 commands! { [Geo]
     "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd) by_request(2, 2);
-    "geopos" -2 [Readonly] key(1, Read) read(geopos);
-    "geohash" -2 [Readonly] key(1, Read) read(geohash);
-    "geodist" -4 [Readonly] key(1, Read) read(geodist);
+    "geopos" -2 [Readonly] key(1, Read) long_read(geopos);
+    "geohash" -2 [Readonly] key(1, Read) long_read(geohash);
+    "geodist" -4 [Readonly] key(1, Read) long_read(geodist);
 }
 
 fn geoadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

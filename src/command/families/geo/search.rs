@@ -16,7 +16,7 @@ use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::{Args, Reply};
 
 commands! { [Geo]
-    "geosearch" -7 [Readonly] key(1, Read) read(geosearch);
+    "geosearch" -7 [Readonly] key(1, Read) long_read(geosearch);
     "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore)
         by_keys(geosearchstore_peak);
     "georadius" -6 [Write DenyOom] key(1, Read)
@@ -27,8 +27,8 @@ commands! { [Geo]
         keyword_keys("STORE", 5, ONE_KEY, Replace, accept) found_by(destination::<5, false>)
         keyword_keys("STOREDIST", 5, ONE_KEY, Replace, accept) found_by(destination::<5, true>)
         long_write(273, georadiusbymember) by_keys(georadiusbymember_peak);
-    "georadius_ro" -6 [Readonly] key(1, Read) read(georadius_ro);
-    "georadiusbymember_ro" -5 [Readonly] key(1, Read) read(georadiusbymember_ro);
+    "georadius_ro" -6 [Readonly] key(1, Read) long_read(georadius_ro);
+    "georadiusbymember_ro" -5 [Readonly] key(1, Read) long_read(georadiusbymember_ro);
 }
 
 const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };

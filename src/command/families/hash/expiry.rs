@@ -16,10 +16,10 @@ commands! { [Hash]
     "hexpireat"    -6 [Write DenyOom Fast] key(1, Edit) counted_write(108, hexpireat, 12) by_element();
     "hpexpireat"   -6 [Write DenyOom Fast] key(1, Edit) counted_write(109, hpexpireat, 12) by_element();
     "hpersist"     -5 [Write Fast]         key(1, Edit) counted_write(110, hpersist, 12) by_element();
-    "httl"         -5 [Readonly Fast]      key(1, Read) read(httl);
-    "hpttl"        -5 [Readonly Fast]      key(1, Read) read(hpttl);
-    "hexpiretime"  -5 [Readonly Fast]      key(1, Read) read(hexpiretime);
-    "hpexpiretime" -5 [Readonly Fast]      key(1, Read) read(hpexpiretime);
+    "httl"         -5 [Readonly Fast]      key(1, Read) long_read(httl);
+    "hpttl"        -5 [Readonly Fast]      key(1, Read) long_read(hpttl);
+    "hexpiretime"  -5 [Readonly Fast]      key(1, Read) long_read(hexpiretime);
+    "hpexpiretime" -5 [Readonly Fast]      key(1, Read) long_read(hpexpiretime);
 }
 
 const NO_FIELD: i64 = -2;

@@ -8,16 +8,16 @@ use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::Reply;
 
 commands! { [Hash]
-    "hget"        3 [Readonly Fast] key(1, Read) read(hget);
-    "hmget"      -3 [Readonly Fast] key(1, Read) read(hmget);
-    "hexists"     3 [Readonly Fast] key(1, Peek) read(hexists);
-    "hstrlen"     3 [Readonly Fast] key(1, Peek) read(hstrlen);
+    "hget"        3 [Readonly Fast] key(1, Read) long_read(hget);
+    "hmget"      -3 [Readonly Fast] key(1, Read) long_read(hmget);
+    "hexists"     3 [Readonly Fast] key(1, Peek) long_read(hexists);
+    "hstrlen"     3 [Readonly Fast] key(1, Peek) long_read(hstrlen);
     "hlen"        2 [Readonly Fast] key(1, Peek) read(hlen);
-    "hgetall"     2 [Readonly]      key(1, Read) tips(Unordered) read(hgetall);
-    "hkeys"       2 [Readonly]      key(1, Read) tips(Unordered) read(hkeys);
-    "hvals"       2 [Readonly]      key(1, Read) tips(Unordered) read(hvals);
-    "hrandfield" -2 [Readonly]      key(1, Read) tips(Varies) read(hrandfield);
-    "hscan"      -3 [Readonly]      key(1, Read) tips(Varies) read(hscan);
+    "hgetall"     2 [Readonly]      key(1, Read) tips(Unordered) long_read(hgetall);
+    "hkeys"       2 [Readonly]      key(1, Read) tips(Unordered) long_read(hkeys);
+    "hvals"       2 [Readonly]      key(1, Read) tips(Unordered) long_read(hvals);
+    "hrandfield" -2 [Readonly]      key(1, Read) tips(Varies) long_read(hrandfield);
+    "hscan"      -3 [Readonly]      key(1, Read) tips(Varies) long_read(hscan);
 }
 
 /// Looks a field up, after announcing the work. A field that is due counts as missing.

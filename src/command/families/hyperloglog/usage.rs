@@ -18,7 +18,7 @@ use crate::protocol::Reply;
 
 commands! { [HyperLogLog]
     "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_request(1, 1);
-    "pfcount" -2 [Readonly] keys(1, -1, 1, Read) read(pfcount);
+    "pfcount" -2 [Readonly] keys(1, -1, 1, Read) long_read(pfcount);
     "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge) by_request(0, 1);
 }
 

@@ -15,8 +15,8 @@ use crate::keyspace::types::json::{Node, quote};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.get"  -2 [Readonly] key(1, Read) read(json_get);
-    "json.mget" -3 [Readonly] keys(1, -2, 1, Read) read(json_mget);
+    "json.get"  -2 [Readonly] key(1, Read) long_read(json_get);
+    "json.mget" -3 [Readonly] keys(1, -2, 1, Read) long_read(json_mget);
 }
 
 fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {

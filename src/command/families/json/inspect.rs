@@ -16,15 +16,15 @@ use crate::keyspace::types::json::{Kind, Node, Number, Text};
 use crate::protocol::Reply;
 
 commands! { [Json]
-    "json.type"         -2 [Readonly] key(1, Read) read(json_type);
-    "json.strlen"       -2 [Readonly] key(1, Read) read(json_strlen);
-    "json.arrlen"       -2 [Readonly] key(1, Read) read(json_arrlen);
-    "json.arrindex"     -4 [Readonly] key(1, Read) read(json_arrindex);
-    "json.objlen"       -2 [Readonly] key(1, Read) read(json_objlen);
-    "json.objkeys"      -2 [Readonly] key(1, Read) read(json_objkeys);
-    "json.resp"         -2 [Readonly] key(1, Read) read(json_resp);
+    "json.type"         -2 [Readonly] key(1, Read) long_read(json_type);
+    "json.strlen"       -2 [Readonly] key(1, Read) long_read(json_strlen);
+    "json.arrlen"       -2 [Readonly] key(1, Read) long_read(json_arrlen);
+    "json.arrindex"     -4 [Readonly] key(1, Read) long_read(json_arrindex);
+    "json.objlen"       -2 [Readonly] key(1, Read) long_read(json_objlen);
+    "json.objkeys"      -2 [Readonly] key(1, Read) long_read(json_objkeys);
+    "json.resp"         -2 [Readonly] key(1, Read) long_read(json_resp);
     "json.debug"        -2 [];
-    "json.debug|memory" -3 [Readonly] key(2, Read) read(json_debug_memory);
+    "json.debug|memory" -3 [Readonly] key(2, Read) long_read(json_debug_memory);
     "json.debug|help"    2 [Loading Stale] node(Help);
 }
 

@@ -9,9 +9,9 @@ use crate::protocol::Reply;
 
 commands! { [List]
     "llen" 2 [Readonly Fast] key(1, Peek) read(llen);
-    "lindex" 3 [Readonly] key(1, Read) read(lindex);
-    "lrange" 4 [Readonly] key(1, Read) read(lrange);
-    "lpos" -3 [Readonly] key(1, Read) read(lpos);
+    "lindex" 3 [Readonly] key(1, Read) long_read(lindex);
+    "lrange" 4 [Readonly] key(1, Read) long_read(lrange);
+    "lpos" -3 [Readonly] key(1, Read) long_read(lpos);
 }
 
 /// An element of this length is announced as work of its own, since the list's average may hide it.

@@ -13,10 +13,10 @@ use crate::keyspace::{Collection, Event};
 use crate::protocol::Reply;
 
 commands! { [Set]
-    "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sinter);
-    "sunion"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sunion);
-    "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sdiff);
-    "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) read(sintercard);
+    "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sinter);
+    "sunion"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sunion);
+    "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sdiff);
+    "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) long_read(sintercard);
     "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore)
         by_keys(sinterstore_peak);
     "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore)

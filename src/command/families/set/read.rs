@@ -8,11 +8,11 @@ use crate::protocol::Reply;
 
 commands! { [Set]
     "scard"        2 [Readonly Fast] key(1, Peek) read(scard);
-    "sismember"    3 [Readonly Fast] key(1, Peek) read(sismember);
-    "smismember"  -3 [Readonly Fast] key(1, Read) read(smismember);
-    "smembers"     2 [Readonly]      key(1, Read) tips(Unordered) read(smembers);
-    "srandmember" -2 [Readonly]      key(1, Read) tips(Varies) read(srandmember);
-    "sscan"       -3 [Readonly]      key(1, Read) tips(Varies) read(sscan);
+    "sismember"    3 [Readonly Fast] key(1, Peek) long_read(sismember);
+    "smismember"  -3 [Readonly Fast] key(1, Read) long_read(smismember);
+    "smembers"     2 [Readonly]      key(1, Read) tips(Unordered) long_read(smembers);
+    "srandmember" -2 [Readonly]      key(1, Read) tips(Varies) long_read(srandmember);
+    "sscan"       -3 [Readonly]      key(1, Read) tips(Varies) long_read(sscan);
 }
 
 /// Answers with all members; a missing set has none.

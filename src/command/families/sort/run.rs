@@ -21,7 +21,7 @@ commands! { [Set SortedSet List Dangerous]
     "sort" -2 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 2, ONE_KEY, Replace, Argv::word) found_by(destination_index)
         reach(check_patterns) long_write(280, sort) by_keys(sort_peak);
-    "sort_ro" -2 [Readonly MovableKeys] key(1, Read) reach(check_patterns) read(sort_ro);
+    "sort_ro" -2 [Readonly MovableKeys] key(1, Read) reach(check_patterns) long_read(sort_ro);
 }
 
 const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };

@@ -16,9 +16,9 @@ use crate::protocol::Reply;
 
 commands! { [Stream]
     "xinfo"          -2 [];
-    "xinfo|stream"   -3 [Readonly]      key(2, Read) read(stream);
-    "xinfo|groups"    3 [Readonly]      key(2, Read) read(groups);
-    "xinfo|consumers" 4 [Readonly]      key(2, Read) tips(Varies) read(consumers);
+    "xinfo|stream"   -3 [Readonly]      key(2, Read) long_read(stream);
+    "xinfo|groups"    3 [Readonly]      key(2, Read) long_read(groups);
+    "xinfo|consumers" 4 [Readonly]      key(2, Read) tips(Varies) long_read(consumers);
     "xinfo|help"      2 [Loading Stale] node(Help);
 }
 

@@ -11,7 +11,7 @@ use crate::protocol::Reply;
 
 commands! { [Stream]
     "xack"     -4 [Write Fast] key(1, Edit) write(240, xack) by_request(0, 1);
-    "xpending" -3 [Readonly]   key(1, Read) tips(Varies) read(xpending);
+    "xpending" -3 [Readonly]   key(1, Read) tips(Varies) long_read(xpending);
 }
 
 /// Adds to an entry's count of deliveries.

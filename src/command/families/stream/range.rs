@@ -9,8 +9,8 @@ use crate::protocol::Reply;
 
 commands! { [Stream]
     "xlen"       2 [Readonly Fast] key(1, Peek) read(xlen);
-    "xrange"    -4 [Readonly]      key(1, Read) read(xrange);
-    "xrevrange" -4 [Readonly]      key(1, Read) read(xrevrange);
+    "xrange"    -4 [Readonly]      key(1, Read) long_read(xrange);
+    "xrevrange" -4 [Readonly]      key(1, Read) long_read(xrevrange);
 }
 
 /// Putting an entry, a group or a consumer into a reply takes about as long as copying this many bytes, beside its own.

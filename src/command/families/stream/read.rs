@@ -15,7 +15,7 @@ use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::protocol::{Protocol, Reply};
 
 commands! { [Stream]
-    "xread" -4 [Readonly Blocking] keyword_keys("STREAMS", 1, FIRST_HALF, Read, check_keys) read(xread);
+    "xread" -4 [Readonly Blocking] keyword_keys("STREAMS", 1, FIRST_HALF, Read, check_keys) long_read(xread);
 }
 
 /// Behind STREAMS come the keys, and then as many ids.

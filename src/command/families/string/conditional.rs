@@ -14,7 +14,7 @@ use crate::protocol::{Args, Reply};
 commands! { [String]
     "delifeq" 3 [Write Fast]    key(1, Delete) write(35, delifeq) by_request(0, 1);
     "delex"  -2 [Write Fast]    key(1, Shrink) access_by(delex_access) counted_write(351, delex, 1) by_request(0, 1);
-    "digest"  2 [Readonly Fast] key(1, Read) read(digest);
+    "digest"  2 [Readonly Fast] key(1, Read) long_read(digest);
 }
 
 /// The op of a SET with IFEQ, which SET's own op cannot express.

@@ -11,7 +11,7 @@ use crate::keyspace::Value;
 use crate::protocol::Reply;
 
 commands! { [String]
-    "lcs" -3 [Readonly] keys(1, 2, 1, Read) read(lcs);
+    "lcs" -3 [Readonly] keys(1, 2, 1, Read) long_read(lcs);
 }
 
 #[derive(Debug, Clone, Copy)]

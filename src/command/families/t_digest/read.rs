@@ -9,13 +9,13 @@ use crate::protocol::Reply;
 commands! { [TDigest]
     "tdigest.min"          2 [Readonly Fast] key(1, Read) read(tdigest_min);
     "tdigest.max"          2 [Readonly Fast] key(1, Read) read(tdigest_max);
-    "tdigest.quantile"    -3 [Readonly Fast] key(1, Read) read(tdigest_quantile);
-    "tdigest.cdf"         -3 [Readonly Fast] key(1, Read) read(tdigest_cdf);
-    "tdigest.trimmed_mean" 4 [Readonly]      key(1, Read) read(tdigest_trimmed_mean);
-    "tdigest.rank"        -3 [Readonly Fast] key(1, Read) read(tdigest_rank);
-    "tdigest.revrank"     -3 [Readonly Fast] key(1, Read) read(tdigest_revrank);
-    "tdigest.byrank"      -3 [Readonly Fast] key(1, Read) read(tdigest_byrank);
-    "tdigest.byrevrank"   -3 [Readonly Fast] key(1, Read) read(tdigest_byrevrank);
+    "tdigest.quantile"    -3 [Readonly Fast] key(1, Read) long_read(tdigest_quantile);
+    "tdigest.cdf"         -3 [Readonly Fast] key(1, Read) long_read(tdigest_cdf);
+    "tdigest.trimmed_mean" 4 [Readonly]      key(1, Read) long_read(tdigest_trimmed_mean);
+    "tdigest.rank"        -3 [Readonly Fast] key(1, Read) long_read(tdigest_rank);
+    "tdigest.revrank"     -3 [Readonly Fast] key(1, Read) long_read(tdigest_revrank);
+    "tdigest.byrank"      -3 [Readonly Fast] key(1, Read) long_read(tdigest_byrank);
+    "tdigest.byrevrank"   -3 [Readonly Fast] key(1, Read) long_read(tdigest_byrevrank);
     "tdigest.info"         2 [Readonly Fast] key(1, Peek) read(tdigest_info);
 }
 

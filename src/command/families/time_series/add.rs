@@ -1,6 +1,7 @@
 //! Adding and deleting samples. Hot path.
 
 use super::cost::{deletion_bytes, madd_peak};
+use super::late::LateSamples;
 use super::links::{deliver, prune};
 use super::options::{Options, as_module_error, parse_times, sample_time, sample_value};
 use crate::command::errors::{TimeSeriesError, WireError};
@@ -19,15 +20,17 @@ commands! { [TimeSeries]
     "ts.del"     4 [Write]         key(1, Edit) long_write(566, ts_del) by_request(6, 0);
 }
 
-/// § The work that one TS.MADD may spend on aggregating buckets anew, in bytes copied: about two seconds. Each late
-/// sample reads its whole bucket, on every replica.
-const REVISION_BYTES_MAX: usize = 2 << 30;
-
 fn ts_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, sample) = (args.word()?, parse_sample(&mut args, db)?);
     let options = Options::new(args, "ts.add", db)?;
     let policy = options.policy("on_duplicate")?;
-    reply.integer(add(key, sample, policy, |series| if series.exists() { Ok(()) } else { options.apply(series) }, db)?);
+    let change = |series: &mut TimeSeries| {
+        if !series.exists() {
+            options.apply(series)?;
+        }
+        series.add(sample, policy).map_err(refused)
+    };
+    reply.integer(add(key, sample.time_ms, None, change, db)?);
     Ok(())
 }
 
@@ -37,27 +40,30 @@ fn ts_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         return Err(WireError::WrongArity("ts.madd"));
     }
     reply.array(args.len() / 3);
-    // Redis has stored the samples that it passes on.
-    let mut bytes_left = if db.is_from_redis() { usize::MAX } else { REVISION_BYTES_MAX };
+    let mut late = LateSamples::new(db);
     while let Some(key) = args.next() {
         let added = parse_sample(&mut args, db).and_then(|sample| {
-            let admit = |series: &mut TimeSeries| {
-                let bytes = series.revision_bytes(sample.time_ms);
+            let earlier_ms = late.prepare(key, sample.time_ms, db);
+            let change = |series: &mut TimeSeries| {
                 if !series.exists() {
                     return Err(TimeSeriesError::NotASeries.into());
-                } else if bytes > 0 && bytes_left == 0 {
-                    return Err(TimeSeriesError::TooManyLateSamples.into());
                 }
-                bytes_left = bytes_left.saturating_sub(bytes);
-                Ok(())
+                late.admit(key, sample.time_ms, series)?;
+                let inserted =
+                    late.insert(key, sample, series).map(|stored| stored.map(|()| Added::Stored(Vec::new())));
+                inserted.unwrap_or_else(|| series.add(sample, None)).map_err(refused)
             };
-            add(key, sample, None, admit, db)
+            add(key, sample.time_ms, earlier_ms, change, db)
         });
         match added {
             Ok(time_ms) => reply.integer(time_ms),
-            Err(error) => error.reply(reply),
+            Err(error) => {
+                late.finish_series(key, db);
+                error.reply(reply);
+            }
         }
     }
+    late.finish(db);
     Ok(())
 }
 
@@ -94,21 +100,17 @@ fn parse_sample(args: &mut Argv<'_>, db: &DbMut<'_, '_>) -> Result<Sample, WireE
     Ok(Sample { time_ms: sample_time(time, db)?, value })
 }
 
-/// `prepare` creates a missing series, or refuses the sample.
+/// `change` adds the sample. The buckets that it shares with `earlier_ms` were counted for that sample.
 #[inline]
 fn add(
     key: &[u8],
-    sample: Sample,
-    policy: Option<DuplicatePolicy>,
-    prepare: impl FnOnce(&mut TimeSeries) -> Result<(), WireError>,
+    time_ms: u64,
+    earlier_ms: Option<u64>,
+    change: impl FnOnce(&mut TimeSeries) -> Result<Added, WireError>,
     db: &mut DbMut<'_, '_>,
 ) -> Result<i64, WireError> {
-    let change = |series: &mut TimeSeries| {
-        prepare(series)?;
-        series.add(sample, policy).map_err(refused)
-    };
-    match db.update_long(key, |series: &TimeSeries| series.revision_bytes(sample.time_ms), change) {
-        Ok(added) => Ok(finish(key, sample.time_ms, added, Event::TsAdd, db)),
+    match db.update_long(key, |series: &TimeSeries| series.revision_bytes_apart(time_ms, earlier_ms), change) {
+        Ok(added) => Ok(finish(key, time_ms, added, Event::TsAdd, db)),
         Err(WireError::WrongType) => Err(TimeSeriesError::NotASeries.into()),
         Err(error) => Err(error),
     }

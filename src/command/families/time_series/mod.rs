@@ -5,6 +5,7 @@ mod aggregation;
 mod by_label;
 mod cost;
 mod create;
+mod late;
 mod links;
 mod options;
 mod query;
@@ -15,7 +16,7 @@ use crate::command::spec::Family;
 
 #[cfg(fuzzing)]
 pub(crate) use by_label::check_label_filter;
-pub(crate) use by_label::{FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub(crate) use by_label::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
 pub(super) use links::{relink_renamed, relink_within, unlink, unlink_unreachable};
 

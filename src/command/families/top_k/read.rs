@@ -7,9 +7,9 @@ use crate::keyspace::types::top_k::{Dimensions, TopK};
 use crate::protocol::Reply;
 
 commands! { [TopK]
-    "topk.query" -3 [Readonly]      key(1, Read) read(topk_query);
-    "topk.count" -3 [Readonly]      key(1, Read) read(topk_count);
-    "topk.list"  -2 [Readonly]      key(1, Read) read(topk_list);
+    "topk.query" -3 [Readonly]      key(1, Read) long_read(topk_query);
+    "topk.count" -3 [Readonly]      key(1, Read) long_read(topk_count);
+    "topk.list"  -2 [Readonly]      key(1, Read) long_read(topk_list);
     "topk.info"   2 [Readonly Fast] key(1, Peek) read(topk_info);
 }
 

@@ -11,12 +11,12 @@ use crate::protocol::Reply;
 commands! { []
     "vcard"        2 [Readonly Fast] key(1, Read) read(vcard);
     "vdim"         2 [Readonly Fast] key(1, Read) read(vdim);
-    "vemb"        -3 [Readonly Fast] key(1, Read) read(vemb);
-    "vgetattr"     3 [Readonly Fast] key(1, Read) read(vgetattr);
+    "vemb"        -3 [Readonly Fast] key(1, Read) long_read(vemb);
+    "vgetattr"     3 [Readonly Fast] key(1, Read) long_read(vgetattr);
     "vinfo"        2 [Readonly Fast] key(1, Read) read(vinfo);
     "vismember"    3 [Readonly]      key(1, Read) read(vismember);
-    "vrandmember" -2 [Readonly]      key(1, Read) tips(Varies) read(vrandmember);
-    "vrange"      -4 [Readonly]      key(1, Read) read(vrange);
+    "vrandmember" -2 [Readonly]      key(1, Read) tips(Varies) long_read(vrandmember);
+    "vrange"      -4 [Readonly]      key(1, Read) long_read(vrange);
 }
 
 /// Printing a number takes about as long as copying this many bytes.

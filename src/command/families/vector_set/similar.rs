@@ -12,8 +12,8 @@ use crate::keyspace::types::vector_set::{StoredVector, VectorSet};
 use crate::protocol::{Protocol, Reply};
 
 commands! { []
-    "vsim"   -4 [Readonly]      key(1, Read) read(vsim);
-    "vlinks" -3 [Readonly Fast] key(1, Read) read(vlinks);
+    "vsim"   -4 [Readonly]      key(1, Read) long_read(vsim);
+    "vlinks" -3 [Readonly Fast] key(1, Read) long_read(vlinks);
 }
 
 const COUNT_DEFAULT: usize = 10;

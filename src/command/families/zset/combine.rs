@@ -12,10 +12,10 @@ use crate::keyspace::Event;
 use crate::protocol::Reply;
 
 commands! { [SortedSet]
-    "zunion" -3 [Readonly] counted_keys(1, 1, Read, zunion_keys) read(zunion);
-    "zinter" -3 [Readonly] counted_keys(1, 1, Read, zinter_keys) read(zinter);
-    "zdiff" -3 [Readonly] counted_keys(1, 1, Read, zdiff_keys) read(zdiff);
-    "zintercard" -3 [Readonly] counted_keys(1, 1, Read, zintercard_keys) read(zintercard);
+    "zunion" -3 [Readonly] counted_keys(1, 1, Read, zunion_keys) long_read(zunion);
+    "zinter" -3 [Readonly] counted_keys(1, 1, Read, zinter_keys) long_read(zinter);
+    "zdiff" -3 [Readonly] counted_keys(1, 1, Read, zdiff_keys) long_read(zdiff);
+    "zintercard" -3 [Readonly] counted_keys(1, 1, Read, zintercard_keys) long_read(zintercard);
     "zunionstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zunionstore_keys)
         long_write(203, zunionstore) by_keys(zunionstore_peak);
     "zinterstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zinterstore_keys)

@@ -8,12 +8,12 @@ use crate::protocol::{Reply, double_text};
 
 commands! { [SortedSet]
     "zcard" 2 [Readonly Fast] key(1, Peek) read(zcard);
-    "zscore" 3 [Readonly Fast] key(1, Read) read(zscore);
-    "zmscore" -3 [Readonly Fast] key(1, Read) read(zmscore);
-    "zrank" -3 [Readonly Fast] key(1, Read) read(zrank);
-    "zrevrank" -3 [Readonly Fast] key(1, Read) read(zrevrank);
-    "zrandmember" -2 [Readonly] key(1, Read) tips(Varies) read(zrandmember);
-    "zscan" -3 [Readonly] key(1, Read) tips(Varies) read(zscan);
+    "zscore" 3 [Readonly Fast] key(1, Read) long_read(zscore);
+    "zmscore" -3 [Readonly Fast] key(1, Read) long_read(zmscore);
+    "zrank" -3 [Readonly Fast] key(1, Read) long_read(zrank);
+    "zrevrank" -3 [Readonly Fast] key(1, Read) long_read(zrevrank);
+    "zrandmember" -2 [Readonly] key(1, Read) tips(Varies) long_read(zrandmember);
+    "zscan" -3 [Readonly] key(1, Read) tips(Varies) long_read(zscan);
 }
 
 /// Answers `key member...` with an array, in which `write` makes one element of each member's score.

@@ -12,14 +12,14 @@ use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::Reply;
 
 commands! { [SortedSet]
-    "zrange" -4 [Readonly] key(1, Read) read(zrange);
-    "zrevrange" -4 [Readonly] key(1, Read) read(zrevrange);
-    "zrangebyscore" -4 [Readonly] key(1, Read) read(zrangebyscore);
-    "zrevrangebyscore" -4 [Readonly] key(1, Read) read(zrevrangebyscore);
-    "zrangebylex" -4 [Readonly] key(1, Read) read(zrangebylex);
-    "zrevrangebylex" -4 [Readonly] key(1, Read) read(zrevrangebylex);
-    "zcount" 4 [Readonly Fast] key(1, Read) read(zcount);
-    "zlexcount" 4 [Readonly Fast] key(1, Read) read(zlexcount);
+    "zrange" -4 [Readonly] key(1, Read) long_read(zrange);
+    "zrevrange" -4 [Readonly] key(1, Read) long_read(zrevrange);
+    "zrangebyscore" -4 [Readonly] key(1, Read) long_read(zrangebyscore);
+    "zrevrangebyscore" -4 [Readonly] key(1, Read) long_read(zrevrangebyscore);
+    "zrangebylex" -4 [Readonly] key(1, Read) long_read(zrangebylex);
+    "zrevrangebylex" -4 [Readonly] key(1, Read) long_read(zrevrangebylex);
+    "zcount" 4 [Readonly Fast] key(1, Read) long_read(zcount);
+    "zlexcount" 4 [Readonly Fast] key(1, Read) long_read(zlexcount);
     "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore)
         by_keys(zrangestore_peak);
     "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank) by_request(0, 1);

@@ -36,6 +36,9 @@ impl Admission {
     /// handed over.
     pub async fn admit(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
         self.waiting.line_up(submissions);
+        if submissions.iter().any(|submission| submission.chunk.follows_links) {
+            self.limit_late_samples(round, submissions);
+        }
         round.add_attempts(submissions);
         if submissions.is_empty() && !self.keeps_memory_limit() {
             return None;

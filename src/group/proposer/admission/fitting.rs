@@ -16,9 +16,10 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use crate::command::op::late_sample_bytes;
 use crate::command::{Forecast, Outline, Peak, WireError, can_be_measured};
 use crate::group::credit::{Fitting, Loan, Room, needed_bytes};
-use crate::group::proposal::{Allowance, ChunkOutcome, Item, Load, Submission};
+use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
 use crate::group::proposer::admission::Admission;
 use crate::group::proposer::admission::waiting::LARGE_BYTES_MIN;
 use crate::group::proposer::round::Round;
@@ -37,6 +38,10 @@ const PACE_TIME: Duration = Duration::from_millis(500);
 /// Shorter pauses add up first. The longest is what a deletion may wait behind one entry.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// About 16 ms of work, in bytes copied.
+const LATE_SAMPLE_BYTES_MAX: usize = 16 << 20;
+/// Looking a series up costs nearly as much as adding a sample to it, so one op stands for so many.
+const OPS_PER_LOOK: usize = 7;
 
 /// The place of an op among the submissions.
 #[derive(Debug, Clone, Copy)]
@@ -136,6 +141,27 @@ impl Admission {
             request_bytes: room_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
             reply_bytes,
         }
+    }
+
+    /// § Ends the entry once its late samples take long, so that other clients' writes get their turns between those of
+    /// a pipeline. Each such sample has its buckets aggregated anew.
+    pub(super) fn limit_late_samples(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
+        let (mut bytes, mut count) = (0_usize, 0_usize);
+        let mut ends_entry = |op| {
+            let is_full = bytes >= LATE_SAMPLE_BYTES_MAX;
+            if count.is_multiple_of(OPS_PER_LOOK) {
+                bytes = bytes.saturating_add(late_sample_bytes(op, &self.state.keyspace).saturating_mul(OPS_PER_LOOK));
+            }
+            count += 1;
+            is_full
+        };
+        // The ops of a followed Redis's chunk must stay together.
+        let is_divisible = |chunk: &Chunk| chunk.follows_links && chunk.fence.is_none();
+        let mut with_samples = submissions.iter().enumerate().filter(|(_, one)| is_divisible(&one.chunk));
+        let end = with_samples.find_map(|(submission, Submission { chunk, .. })| {
+            Some(Place { submission, op: Outline::all(chunk.op_bytes()).position(&mut ends_entry)? })
+        });
+        end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
     }
 
     fn room(&self) -> Room {

@@ -69,9 +69,7 @@ impl TimeSeries {
         let (settings, last) = (self.settings(), self.last());
         let policy = policy.unwrap_or(settings.duplicate_policy);
         if let Some(last) = last {
-            if settings.retention_ms > 0 && last.time_ms.saturating_sub(sample.time_ms) > settings.retention_ms {
-                return Err(Refusal::PastRetention);
-            }
+            check_retention(sample, last, settings.retention_ms)?;
             if policy == DuplicatePolicy::Last
                 && sample.time_ms.checked_sub(last.time_ms).is_some_and(|step_ms| step_ms <= settings.ignored_ms)
                 && (sample.value - last.value).abs() <= settings.ignored_difference
@@ -84,7 +82,27 @@ impl TimeSeries {
             return Ok(Added::Stored(self.update_rules(|_, rule| rule.advance(sample))));
         }
         self.upsert(sample, |old| policy.merge(old, sample.value).ok_or(Refusal::Duplicate))?;
-        Ok(Added::Stored(self.update_rules(|series, rule| rule.revise(series, sample.time_ms))))
+        Ok(Added::Stored(self.revise_apart(sample.time_ms, None)))
+    }
+
+    /// Whether a sample of this time comes before the newest, and has rules to follow it.
+    #[inline]
+    pub(crate) fn is_late(&self, time_ms: u64) -> bool {
+        self.rule_count() > 0 && self.last().is_some_and(|last| time_ms < last.time_ms)
+    }
+
+    /// Like [`Self::add`] for a late sample, without its rules. § The caller has to call [`Self::revise_apart`].
+    pub(crate) fn insert_late(&mut self, sample: Sample) -> Result<(), Refusal> {
+        let settings = self.settings();
+        self.last().map_or(Ok(()), |last| check_retention(sample, last, settings.retention_ms))?;
+        self.upsert(sample, |old| settings.duplicate_policy.merge(old, sample.value).ok_or(Refusal::Duplicate))
+    }
+
+    /// Has the rules follow a changed sample, except those that have `other_ms` in the same bucket.
+    pub(crate) fn revise_apart(&mut self, time_ms: u64, other_ms: Option<u64>) -> Compactions {
+        self.update_rules(
+            |series, rule| if rule.joins(time_ms, other_ms) { None } else { rule.revise(series, time_ms) },
+        )
     }
 
     /// Removes the samples at these times, and counts them.
@@ -120,9 +138,16 @@ impl TimeSeries {
     /// The work of aggregating anew the buckets that a change at this time affects, in bytes copied.
     #[inline]
     pub(crate) fn revision_bytes(&self, time_ms: u64) -> usize {
+        self.revision_bytes_apart(time_ms, None)
+    }
+
+    /// The same without the buckets that also hold `other_ms`.
+    #[inline]
+    pub(crate) fn revision_bytes_apart(&self, time_ms: u64, other_ms: Option<u64>) -> usize {
         let Some(last) = (self.rule_count() > 0).then(|| self.last()).flatten() else { return 0 };
         let bytes_of = |rule: Rule| {
-            if time_ms > last.time_ms || time_ms == last.time_ms && rule.without_newest().is_some() {
+            let is_newest = time_ms > last.time_ms || time_ms == last.time_ms && rule.without_newest().is_some();
+            if is_newest || rule.joins(time_ms, other_ms) {
                 return 0;
             }
             let bucket = rule.buckets.around(time_ms);
@@ -145,7 +170,17 @@ impl TimeSeries {
     }
 }
 
+#[inline]
+fn check_retention(sample: Sample, last: Sample, retention_ms: u64) -> Result<(), Refusal> {
+    let is_past = retention_ms > 0 && last.time_ms.saturating_sub(sample.time_ms) > retention_ms;
+    if is_past { Err(Refusal::PastRetention) } else { Ok(()) }
+}
+
 impl Rule {
+    fn joins(&self, time_ms: u64, other_ms: Option<u64>) -> bool {
+        other_ms.is_some_and(|other_ms| self.buckets.around(time_ms).contains(&other_ms))
+    }
+
     /// Takes in the series's new last sample.
     fn advance(&mut self, sample: Sample) -> Option<Compaction> {
         let (start_ms, mut closed) = (self.buckets.around(sample.time_ms).start, None);

@@ -144,7 +144,7 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
     Flow::Continue
 }
 
-async fn read_all<T: DeserializeOwned>(
+async fn read_all<T: DeserializeOwned + Send + 'static>(
     shared: &Arc<Shared>,
     session: &mut Session,
     command: &str,
@@ -153,7 +153,7 @@ async fn read_all<T: DeserializeOwned>(
     read_some(shared, session, command, SlotSet::ALL, task).await
 }
 
-async fn read_some<T: DeserializeOwned>(
+async fn read_some<T: DeserializeOwned + Send + 'static>(
     shared: &Arc<Shared>,
     session: &mut Session,
     command: &str,

@@ -13,6 +13,7 @@ use crate::server::state::{
     ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
 };
 use crate::server::stats::{PerSecond, UsageFigures};
+use crate::task::{self, Stretch};
 
 /// In the order in which they are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,6 +108,7 @@ pub struct Figures {
     pub tracking: TrackingFigures,
     pub process: UsageFigures,
     pub memory: MemoryFigures,
+    pub(crate) stretch: Stretch,
     pub startup_bytes: u64,
     /// The highest `used_bytes` so far.
     pub used_bytes_max: u64,
@@ -262,6 +264,7 @@ impl Figures {
             tracking: shared.tracker.figures(),
             process: UsageFigures::read(),
             memory: shared.memory_figures(),
+            stretch: task::longest_stretch(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
             log_memory_bytes: shared.replication.replicas.log_memory_bytes(),

@@ -183,6 +183,12 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
             context.reply.ok();
         }
         Ok(Debug::Digest) => digest(context).await,
+        Ok(Debug::Work) => {
+            context.reply.map(command::table::rows_and_subcommands().filter(|row| !row.is_container()).count());
+            for row in command::table::rows_and_subcommands().filter(|row| !row.is_container()) {
+                [row.name, row.work.name()].iter().for_each(|word| context.reply.bulk(word.as_bytes()));
+            }
+        }
         Ok(Debug::Help) => command::help_reply(args, context.reply),
         Err(error) => error.reply(context.reply),
     }
@@ -214,6 +220,7 @@ async fn digest(context: &mut CommandContext<'_>) {
 enum Debug {
     Sleep(Duration),
     Digest,
+    Work,
     Help,
 }
 
@@ -225,6 +232,7 @@ fn parse_debug(args: &Args<'_>) -> Result<Debug, WireError> {
             Ok(Debug::Sleep(Duration::from_secs_f64(seconds.max(0.0).min(SLEEP_MAX.as_secs_f64()))))
         }
         (b"digest", 2) => Ok(Debug::Digest),
+        (b"work", 2) => Ok(Debug::Work),
         (b"help", 2) => Ok(Debug::Help),
         _ => Err(WireError::subcommand_or_arity("DEBUG", &args[1])),
     }

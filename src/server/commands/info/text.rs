@@ -321,6 +321,8 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("keyspace_hits", stats.keyspace_hits);
     text.field("keyspace_misses", stats.keyspace_misses);
     text.field("keyspace_hit_ratio", format_args!("{:.4}", figures.hit_ratio()));
+    text.field("worker_stretch_max_usec", figures.stretch.time.as_micros());
+    text.field("worker_stretch_command", figures.stretch.command);
     text.field("replica_reads", stats.replica_reads);
     text.field("replica_reads_declined", stats.replica_reads_declined);
     text.field("pubsub_channels", figures.pubsub.channels);

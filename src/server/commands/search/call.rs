@@ -140,6 +140,7 @@ pub(super) async fn ask_together(
     Ok((calls.iter().enumerate().map(answers_of).collect(), room))
 }
 
-pub(super) fn decode<T: DeserializeOwned>(answers: &[Bytes]) -> Result<Vec<T>, WireError> {
-    answers.iter().map(|answer| postcard::from_bytes(answer).map_err(|_| WireError::Misunderstood)).collect()
+/// Frees each answer as soon as it is decoded.
+pub(super) fn decode<T: DeserializeOwned>(answers: Vec<Bytes>) -> Result<Vec<T>, WireError> {
+    answers.into_iter().map(|answer| postcard::from_bytes(&answer).map_err(|_| WireError::Misunderstood)).collect()
 }

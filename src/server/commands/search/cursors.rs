@@ -3,7 +3,7 @@
 use crate::command::{IndexError, WireError, parse_integer};
 use crate::protocol::Reply;
 use crate::replication::Catalog;
-use crate::server::client::{compute_reply, offload_if_long};
+use crate::server::client::{append_long, compute_reply, offload_if_long};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::search::call::{Call, Failure};
 use crate::server::state::Cursor;
@@ -28,7 +28,7 @@ pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut Comman
     };
     // The work is dropped only when the node stops.
     let reply = compute_reply(write, context.shared, context.session).await.ok_or(WireError::ClusterDown)?;
-    context.reply.append_raw(reply.buffer());
+    append_long(context.reply, reply.into_bytes()).await;
     Ok(())
 }
 

@@ -88,7 +88,7 @@ async fn delete_keys(
     while rounds_left != Some(0) {
         let answers = call.ask(index, QueryKind::Keys(DELETED_COUNT_MAX), catalog, shared, session).await?;
         call.check(&index.definition, PrefixAccess::ReadWrite, shared, session)?;
-        let parts: Vec<Part> = decode(&answers)?;
+        let parts: Vec<Part> = decode(answers)?;
         let keys: Vec<&[u8]> = parts.iter().flat_map(|part| &part.rows).map(|row| &row.key[..]).collect();
         let total: u64 = parts.iter().map(|part| part.total).sum();
         if !keys.is_empty() {

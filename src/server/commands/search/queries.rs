@@ -26,8 +26,15 @@ const LONG_BYTES_MIN: usize = 64 << 10;
 /// How the parts of a query become its reply.
 enum Merge {
     Search(Request),
-    Aggregate(Aggregation),
+    Aggregate(Aggregation, Parts),
     TagValues,
+}
+
+/// What the leaders send for an aggregation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    Rows,
+    Folds,
 }
 
 /// One reply for each call. A call's own error is its reply, and leaves the others alone.
@@ -88,11 +95,17 @@ async fn plan(
     let index = call.find(&call.args[1], catalog, shared, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
     let (command, definition) = (call.command, index.definition.clone());
+    let may_fold = shared.replication.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
         } else if command == SearchCommand::Aggregate {
-            (Merge::Aggregate(Aggregation::parse(&definition, &borrowed(&words))?), QueryKind::Aggregate(words))
+            let aggregation = Aggregation::parse(&definition, &borrowed(&words))?;
+            if may_fold && aggregation.can_fold() {
+                (Merge::Aggregate(aggregation, Parts::Folds), QueryKind::Fold(words))
+            } else {
+                (Merge::Aggregate(aggregation, Parts::Rows), QueryKind::Aggregate(words))
+            }
         } else {
             (Merge::TagValues, QueryKind::TagValues(words[0].clone()))
         })
@@ -111,12 +124,14 @@ async fn finish(
     let (answers, node, user) = (answers?, shared.clone(), session.client.user());
     // The stages of an aggregate can take long even for few rows.
     let is_long =
-        matches!(merge, Merge::Aggregate(_)) || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
+        matches!(merge, Merge::Aggregate(..)) || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
     let write = move |reply: &mut Reply| {
         let written = match merge {
-            Merge::Search(request) => reply_search(&request, &answers, reply),
-            Merge::Aggregate(aggregation) => reply_aggregate(&aggregation, &answers, (user, definition), &node, reply),
-            Merge::TagValues => reply_tag_values(&answers, reply),
+            Merge::Search(request) => reply_search(&request, answers, reply),
+            Merge::Aggregate(aggregation, parts) => {
+                reply_aggregate(&aggregation, (answers, parts), (user, definition), &node, reply)
+            }
+            Merge::TagValues => reply_tag_values(answers, reply),
         };
         if let Err(failure) = written {
             reply.truncate(0);
@@ -132,7 +147,7 @@ async fn finish(
     Ok(reply)
 }
 
-fn reply_search(request: &Request, answers: &[Bytes], reply: &mut Reply) -> Result<(), Failure> {
+fn reply_search(request: &Request, answers: Vec<Bytes>, reply: &mut Reply) -> Result<(), Failure> {
     request.reply(&request.merge(decode(answers)?), reply);
     Ok(())
 }
@@ -140,7 +155,7 @@ fn reply_search(request: &Request, answers: &[Bytes], reply: &mut Reply) -> Resu
 /// A cursor belongs to the `user`, and to the index of the `definition`.
 fn reply_aggregate(
     aggregation: &Aggregation,
-    answers: &[Bytes],
+    (answers, parts): (Vec<Bytes>, Parts),
     (user, definition): (Bytes, Arc<Definition>),
     shared: &Shared,
     reply: &mut Reply,
@@ -148,7 +163,11 @@ fn reply_aggregate(
     let (request, began) = (aggregation.request(), Boottime::now());
     let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
     let memory = &Purse::new(&shared.searches.ledger);
-    let mut table = aggregation.run(request.merge(decode(answers)?), &Budget { is_over: &is_over, memory })?;
+    let budget = &Budget { is_over: &is_over, memory };
+    let mut table = match parts {
+        Parts::Rows => aggregation.run(request.merge(decode(answers)?), budget)?,
+        Parts::Folds => aggregation.merge(decode(answers)?, budget)?,
+    };
     // Rows may share their values, which the reply repeats.
     memory.reserve(2 * table.bytes() as usize).map_err(SearchError::from)?;
     let Some(options) = aggregation.cursor() else {
@@ -168,7 +187,7 @@ fn reply_aggregate(
     Ok(())
 }
 
-fn reply_tag_values(answers: &[Bytes], reply: &mut Reply) -> Result<(), Failure> {
+fn reply_tag_values(answers: Vec<Bytes>, reply: &mut Reply) -> Result<(), Failure> {
     let tags: BTreeSet<Bytes> = decode::<Vec<Bytes>>(answers)?.into_iter().flatten().collect_tree();
     reply.set(tags.len());
     tags.iter().for_each(|tag| reply.bulk(tag));

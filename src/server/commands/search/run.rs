@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::command::{self, IndexError, NodeCommand, Row, Run, SearchCommand, WireError};
 use crate::protocol::{Args, Reply};
 use crate::replication::Catalog;
-use crate::server::client::{Queued, Session};
+use crate::server::client::{Queued, Session, append_long};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::search::call::{Call, Failure};
 use crate::server::commands::search::{cursors, definitions, queries};
@@ -40,7 +40,7 @@ async fn answer(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<
         SearchCommand::CursorDelete => cursors::delete(call, catalog, context).await?,
         SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::TagValues => {
             for reply in queries::answer_all(&[call], catalog, context.shared, context.session).await? {
-                context.reply.append_raw(reply.buffer());
+                append_long(context.reply, reply.into_bytes()).await;
             }
         }
     }

@@ -6,9 +6,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::groups::FoundGroups;
 use super::request::{LabelQuery, Wanted};
 use crate::command::errors::{LabelError, WireError};
-use crate::keyspace::types::time_series::{Sample, TimeSeries};
+use crate::keyspace::types::time_series::{Aggregator, Sample, TimeSeries};
 use crate::keyspace::{Bucket, Entry, Keyspace, Lookup, ReadBuckets, Time};
 use crate::slot::{Slot, SlotSet};
 
@@ -34,6 +35,8 @@ pub(crate) struct LabelPart {
     /// The slots that are covered.
     pub slots: SlotSet,
     pub series: Vec<FoundSeries>,
+    /// Takes the place of `series` if the scope reduces and the query has GROUPBY.
+    pub groups: FoundGroups,
     /// § A slot was left out because one of its series is due by the clock. Only the log may declare it expired, so the
     /// caller has to log the time.
     pub needs_stamp: bool,
@@ -59,6 +62,8 @@ pub(crate) struct LabelScope<'a> {
     pub time: Time,
     /// The memory that the client's node has set aside for this part.
     pub room_bytes: usize,
+    /// The client's node takes reduced groups.
+    pub reduces: bool,
     /// The query fails once this returns true.
     pub is_over: &'a dyn Fn() -> bool,
 }
@@ -74,8 +79,7 @@ impl LabelQuery {
                     if part.bytes <= scope.room_bytes
                         && let Some(found) = self.read(matched, scope.room_bytes, &mut part)?
                     {
-                        part.charge(found.content_bytes())?;
-                        part.series.push(found);
+                        self.keep(found, scope, &mut part)?;
                     }
                 }
                 part.slots.insert(slot);
@@ -86,6 +90,18 @@ impl LabelQuery {
             }
         }
         Ok(part)
+    }
+
+    fn keep(&self, found: FoundSeries, scope: &LabelScope<'_>, part: &mut LabelPart) -> Result<(), LabelError> {
+        if let (true, Some(grouping)) = (scope.reduces, self.grouping()) {
+            let matched_bytes = SERIES_BYTES + found.key.len();
+            let bytes = found.join(&mut part.groups, grouping.reducer);
+            part.bytes = (part.bytes - matched_bytes).saturating_add_signed(bytes);
+            return part.charge(0);
+        }
+        part.charge(found.content_bytes())?;
+        part.series.push(found);
+        Ok(())
     }
 
     /// `None` if the slot cannot be covered now.
@@ -191,6 +207,12 @@ impl LabelQuery {
 }
 
 impl FoundSeries {
+    /// Adds the series to the group that its label names. Returns how much memory that has taken.
+    pub(super) fn join(self, groups: &mut FoundGroups, reducer: Aggregator) -> isize {
+        let value = self.labels.first().and_then(|(_, value)| value.as_deref()).unwrap_or_default();
+        groups.add((value, self.key), self.times_ms.into_iter().zip(self.values), reducer)
+    }
+
     /// The memory of its labels and samples.
     fn content_bytes(&self) -> usize {
         let labels = self.labels.iter().map(|(name, value)| LABEL_BYTES + name.len() + value.iter().flatten().count());

@@ -8,16 +8,22 @@
 //! ```
 
 use super::find::FoundSeries;
+use super::groups::{FoundGroup, FoundGroups};
 use super::request::{Grouping, LabelQuery, Shown, Wanted};
 use crate::command::errors::WireError;
 use crate::command::families::time_series::query::{RangeQuery, Rows};
 use crate::command::families::time_series::replies::{begin_entries, reply_sample};
-use crate::keyspace::types::time_series::{Aggregator, Direction, Sample, Tally};
+use crate::keyspace::types::time_series::Sample;
 use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
 
 impl LabelQuery {
     /// After an error, the reply is incomplete.
-    pub fn reply(&self, mut found: Vec<FoundSeries>, reply: &mut Reply) -> Result<(), WireError> {
+    pub fn reply(
+        &self,
+        mut found: Vec<FoundSeries>,
+        reduced: Vec<FoundGroups>,
+        reply: &mut Reply,
+    ) -> Result<(), WireError> {
         found.sort_unstable_by(|first, second| first.key.cmp(&second.key));
         match &self.wanted {
             Wanted::Key => {
@@ -38,16 +44,24 @@ impl LabelQuery {
                 Rows { width, times_ms: series.times_ms, values: series.values }.reply(reply);
             }),
             Wanted::Range(range, Some(grouping)) => {
-                found.sort_by(|first, second| first.labels.cmp(&second.labels));
-                let groups = found.chunk_by(|first, second| first.labels == second.labels).collect();
-                reply_each(groups, reply, |members, reply| self.reply_group(members, range, grouping, reply))
+                let mut groups = FoundGroups::default();
+                reduced.into_iter().for_each(|part| groups.merge(part, grouping.reducer));
+                found.into_iter().for_each(|series| _ = series.join(&mut groups, grouping.reducer));
+                let groups = groups.0.into_iter().collect();
+                reply_each(groups, reply, |group, reply| self.reply_group(group, range, grouping, reply))
             }
         }
     }
 
-    fn reply_group(&self, members: &[FoundSeries], range: &RangeQuery, grouping: &Grouping, reply: &mut Reply) {
-        let value = members[0].labels.first().and_then(|(_, value)| value.as_deref()).unwrap_or_default();
-        let keys: Vec<&[u8]> = members.iter().map(|series| &series.key[..]).collect();
+    fn reply_group(
+        &self,
+        (value, mut group): (Vec<u8>, FoundGroup),
+        range: &RangeQuery,
+        grouping: &Grouping,
+        reply: &mut Reply,
+    ) {
+        group.keys.sort_unstable();
+        let (value, keys): (&[u8], Vec<&[u8]>) = (&value, group.keys.iter().map(|key| &key[..]).collect());
         let (reducer, sources) = (grouping.reducer.name().as_bytes(), keys.join(&b','));
         let labels = [(&grouping.label[..], value), (b"__reducer__", reducer), (b"__source__", &sources)];
         let has_details_apart = reply.protocol() == Protocol::Resp3 && matches!(self.shown, Shown::All);
@@ -55,9 +69,9 @@ impl LabelQuery {
         begin_series(&[&grouping.label[..], value].join(&b'='), &shown, 2, reply);
         reply_detail("reducers", [reducer].into_iter(), reply);
         reply_detail("sources", keys.into_iter(), reply);
-        // The list of all samples may have doubled, and is then sorted and reduced.
-        if reply.admit_scratch(members.iter().map(|series| 4 * series.values.len() * size_of::<Sample>()).sum()) {
-            reduce(members, range, grouping.reducer).reply(reply);
+        // The results are listed, in a list that may have doubled, and then become rows.
+        if reply.admit_scratch(3 * group.sample_bytes()) {
+            group.into_rows(range, grouping.reducer).reply(reply);
         }
     }
 }
@@ -67,24 +81,6 @@ impl FoundSeries {
     fn samples(&self) -> impl Iterator<Item = Sample> {
         self.times_ms.iter().zip(&self.values).map(|(time_ms, value)| Sample { time_ms: *time_ms, value: *value })
     }
-}
-
-/// One sample for each time at which a member has one. § Values are added in the order of their keys, so that rounding
-/// does not depend on where the series lie. Each member was cut to COUNT, which loses none of the first COUNT times.
-fn reduce(members: &[FoundSeries], range: &RangeQuery, reducer: Aggregator) -> Rows {
-    let mut samples: Vec<Sample> = members.iter().flat_map(FoundSeries::samples).collect();
-    match range.direction {
-        Direction::Forward => samples.sort_by_key(|sample| sample.time_ms),
-        Direction::Backward => samples.sort_by_key(|sample| std::cmp::Reverse(sample.time_ms)),
-    }
-    let is_count = matches!(reducer, Aggregator::Count | Aggregator::CountNan | Aggregator::CountAll);
-    let reduced = samples.chunk_by(|first, second| first.time_ms == second.time_ms).map(|simultaneous| {
-        let mut tally = Tally::default();
-        simultaneous.iter().for_each(|sample| tally.add(reducer, *sample, 0));
-        (simultaneous[0].time_ms, if tally.count > 0 || is_count { tally.result(reducer) } else { f64::NAN })
-    });
-    let (times_ms, values) = reduced.take(range.count.unwrap_or(usize::MAX)).unzip();
-    Rows { width: 1, times_ms, values }
 }
 
 fn reply_each<T>(items: Vec<T>, reply: &mut Reply, write: impl Fn(T, &mut Reply)) -> Result<(), WireError> {

@@ -7,12 +7,14 @@
 //! | `request` | the commands' lines and their options |
 //! | `filter` | the expressions behind FILTER |
 //! | `find` | one group's part: the matching series with their samples |
-//! | `merge` | the reply from all parts, with GROUPBY |
+//! | `groups` | GROUPBY and REDUCE, in each part and over all parts |
+//! | `merge` | the reply from all parts |
 
 mod filter;
 mod find;
 #[cfg(fuzzing)]
 mod fuzzing;
+mod groups;
 mod merge;
 mod request;
 #[cfg(test)]
@@ -21,5 +23,6 @@ mod tests;
 pub(crate) use find::{FoundSeries, LabelPart, LabelScope};
 #[cfg(fuzzing)]
 pub(crate) use fuzzing::check_label_filter;
+pub(crate) use groups::FoundGroups;
 pub(crate) use request::LabelQuery;
 pub(super) use request::commands;

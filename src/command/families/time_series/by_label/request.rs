@@ -73,6 +73,14 @@ impl LabelQuery {
         }
     }
 
+    pub(super) fn grouping(&self) -> Option<&Grouping> {
+        if let Wanted::Range(_, grouping) = &self.wanted { grouping.as_ref() } else { None }
+    }
+
+    pub fn has_groups(&self) -> bool {
+        self.grouping().is_some()
+    }
+
     fn parse_get(mut args: Argv<'_>) -> Result<Self, WireError> {
         let mut is_latest = false;
         let shown = parse_options(&mut args, WireError::WrongArity("ts.mget"), |keyword, _| {

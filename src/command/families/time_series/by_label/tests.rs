@@ -51,7 +51,14 @@ impl Store {
     }
 
     fn scope(&self, time: Time) -> LabelScope<'_> {
-        LabelScope { keyspace: &self.keyspace, database: 0, time, room_bytes: usize::MAX, is_over: &|| false }
+        LabelScope {
+            keyspace: &self.keyspace,
+            database: 0,
+            time,
+            room_bytes: usize::MAX,
+            reduces: true,
+            is_over: &|| false,
+        }
     }
 }
 

@@ -6,12 +6,12 @@
 #![expect(clippy::disallowed_methods, reason = "the one place that calls them")]
 
 use std::any::Any;
-use std::pin::Pin;
 
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinError, JoinHandle, JoinSet};
 
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+use crate::task::stretch::Watched;
+
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 
 /// Spawns into a [`JoinSet`].
@@ -25,7 +25,7 @@ pub(crate) trait Spawn<T> {
 
 impl<T: Send + 'static> Spawn<T> for JoinSet<T> {
     fn start_on(&mut self, task: impl Future<Output = T> + Send + 'static, runtime: &Handle) -> AbortHandle {
-        self.spawn_on::<Boxed<T>>(Box::pin(task), runtime)
+        self.spawn_on(Watched::new(task), runtime)
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn spawn_on<T: Send + 'static>(
     runtime: &Handle,
     task: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
-    runtime.spawn::<Boxed<T>>(Box::pin(task))
+    runtime.spawn(Watched::new(task))
 }
 
 /// Starts `work` on the pool of blocking threads, at once and whether or not the result is awaited.
