@@ -11,7 +11,7 @@ A literal brace is written twice, and four times in a part that is copied.
 from dataclasses import dataclass
 from typing import Literal
 
-Kind = Literal["small", "bulk", "amplifying"]
+Kind = Literal["small", "bulk", "amplifying", "pair"]
 
 
 @dataclass(frozen=True)

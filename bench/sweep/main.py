@@ -14,7 +14,7 @@ import sys
 import threading
 from dataclasses import dataclass
 
-from harness.client import cli, connect, encode
+from harness.client import ask, cli, connect, encode, info
 from harness.nodes import MB, Node, cluster, launcher, wait_for
 from harness.options import make_parser
 from harness.programs import find
@@ -31,6 +31,8 @@ BULK = 1000
 GROWTH_MAX = 30
 # Shorter times are mostly the idle node's.
 SECONDS_MIN = 0.02
+# The processor time for which a command may keep a worker.
+STRETCH_SECONDS_MAX = 0.05
 LIBRARY = b"#!lua name=sweep\nredis.register_function('one', function() return 1 end)"
 # Valkey lacks some commands, such as those of JSON.
 UNKNOWN = ("ERR unknown command", "ERR Unknown command called from script")
@@ -43,13 +45,14 @@ class Cost:
     seconds: float
     met_limit: bool = False
     error: str = ""
+    stretch_seconds: float = 0
 
     def cells(self) -> str:
         return f"{self.peak_bytes // MB}{' (OOM)' * self.met_limit} | {self.seconds * 1000:.0f}"
 
 
 def repetitions(kind: Kind, size: int) -> int:
-    return {"small": size // 200, "bulk": size // BULK, "amplifying": 12}[kind]
+    return {"small": size // 200, "bulk": size // BULK, "amplifying": 12, "pair": 2}[kind]
 
 
 def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> list[bytes]:
@@ -97,9 +100,16 @@ def cap(node: Node) -> None:
     resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (MEMORY_CAP, MEMORY_CAP))
 
 
+def longest_stretch(node: Node) -> tuple[float, str]:
+    """In seconds, with its command. Valkey has none."""
+    stats = info(node.port, "stats")
+    return int(stats.get("worker_stretch_max_usec", 0)) / 1e6, stats.get("worker_stretch_command", "")
+
+
 def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cost:
     """The first node takes the requests and is timed. The peak is the highest of all."""
     for node in nodes:
+        ask(node.port, "CONFIG RESETSTAT")
         with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
             peak.write("5")
     before = nodes[0].cpu_seconds()
@@ -110,6 +120,7 @@ def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cos
         seconds=nodes[0].cpu_seconds() - before,
         met_limit=bool(refused),
         error=next((error for error in errors if error not in refused), ""),
+        stretch_seconds=max(longest_stretch(node)[0] for node in nodes),
     )
 
 
@@ -172,6 +183,7 @@ class Sweep:
         found = [own.error] if own.error else []
         found += [f"above {MEMORY_LIMIT // MB} MB"] * (own.peak_bytes > MEMORY_LIMIT)
         found += [f"{growth:.0f} times the time"] * (peer is not None and growth > GROWTH_MAX)
+        found += [f"a stretch of {own.stretch_seconds * 1000:.0f} ms"] * (own.stretch_seconds > STRETCH_SECONDS_MAX)
         # Valkey refuses the commands that only Redis has.
         peer_cells = peer.cells() if peer and not peer.error else "|"
         row = f"| {label} | {size} | {own.cells()} | {peer_cells} | {', '.join(found)} |"
