@@ -386,14 +386,14 @@ fn a_slow_query_holds_up_only_its_own_index_and_in_the_end_its_writers() {
 }
 
 #[test]
-fn a_write_of_very_many_keys_during_a_slow_query_holds_up_no_other_index() {
+fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index() {
     let mut replica = Replica::with_index(HASHES);
     replica.toggle(DOCUMENTS);
     replica.catch_up(AMPLE);
-    let count = 5 * BACKLOG_KEYS_MAX;
+    let count = 7 * BACKLOG_KEYS_MAX;
     replica.during_query(HASHES, |replica| {
-        for count in [1, count] {
-            replica.write((0..count).map(|number| format!("HSET h:{{a}}{number} t red")));
+        for first in (0..count).step_by(BACKLOG_KEYS_MAX) {
+            replica.write((first..first + BACKLOG_KEYS_MAX).map(|number| format!("HSET h:{{a}}{number} t red")));
             replica.cut(AMPLE);
         }
         assert_eq!((replica.compare(DOCUMENTS, "beside"), replica.cutter.overdue(usize::MAX).len()), (Some(0), 1));

@@ -209,8 +209,8 @@ impl SnapshotStore {
 
 /// Frees the data before a snapshot is loaded, or the replica would need twice its memory.
 pub(super) async fn drop_keys(state: &Arc<GroupState>) -> io::Result<()> {
-    // § A pass that ends before the pages are back must not take them for lasting overhead. A cache's leader would evict
-    // as much as this replica has dropped.
+    // § A pass that ends before the pages are back must not take them for lasting overhead. A cache's leader would
+    // evict as much as this replica has dropped.
     let _transfer = TransferGrant::new(&state.room.ledger, 0, 0);
     let cleared = state.clone();
     blocking(move || {
