@@ -115,7 +115,7 @@ pub(super) struct Extent {
     pub stale_bucket_count: usize,
     /// While some buckets are stale but whole: how many of the first fields have their documents.
     pub filled_count: Option<usize>,
-    /// While a new index is being built: how many keys its backfill has passed, and how many there are.
+    /// While a new or extended index is being built: how many keys its backfill has passed, and how many there are.
     pub progress: Option<(u64, u64)>,
 }
 
@@ -315,7 +315,7 @@ impl Tracked {
             IndexCut { id, former, definition, ledger, extent, ..part }
         });
         let Self { begun, missed, .. } = self;
-        Self { begun, whole, filled_count, former, postponed, missed, passed_count: None, ..new }
+        Self { begun, whole, filled_count, former, postponed, missed, ..new }
     }
 
     /// Returns the buckets that may have documents and lose them. A bucket that is not owned needs no backfill.

@@ -38,6 +38,8 @@ struct Listed {
     /// § Once a part is postponed, new searches wait for up to this many cuts. A backfill makes no marks for them to
     /// wait for, so searches that overlap would starve it.
     turn_count: u8,
+    /// The size of the index that FT.ALTER has extended. Only the rest grows with the backfill.
+    former_bytes: u64,
 }
 
 /// What an index shows.
@@ -220,9 +222,9 @@ impl Indexes {
 
     /// What the indexes that are being built are expected to add, judging by the keys that their backfills have passed.
     pub fn bytes_to_come(&self, counts: impl Fn(&IndexId) -> bool) -> u64 {
-        let to_come = |(id, Listed { status, .. }): (&IndexId, &Listed)| {
+        let to_come = |(id, Listed { status, former_bytes, .. }): (&IndexId, &Listed)| {
             let (passed, total) = status.view.extent.progress.filter(|_| status.stats.documents > 0 && counts(id))?;
-            status.bytes.saturating_mul(total.saturating_sub(passed)).checked_div(passed)
+            status.bytes.saturating_sub(*former_bytes).saturating_mul(total.saturating_sub(passed)).checked_div(passed)
         };
         self.0.lock().iter().filter_map(to_come).fold(0, u64::saturating_add)
     }
@@ -232,7 +234,7 @@ impl Indexes {
         let mut all = self.0.lock();
         let mut dropped = std::mem::take(&mut *all);
         for part in parts {
-            let extended = |former: Listed| Listed { is_shown: false, ..former };
+            let extended = |former: Listed| Listed { is_shown: false, former_bytes: former.status.bytes, ..former };
             let known = dropped.remove(&part.id).or_else(|| dropped.remove(&part.former?).map(extended));
             all.insert(part.id, known.unwrap_or_else(|| Listed::new(part)));
         }
@@ -248,7 +250,7 @@ impl Listed {
         let view = View { extent: part.extent, stamp: part.stamp, next_expiry: None };
         let status = Status { view, stats: IndexStats::default(), bytes: 0 };
         let guarded = Arc::new(Guarded::new(part));
-        Self { guarded, ledger: part.ledger.clone(), status, is_shown: false, turn_count: 0 }
+        Self { guarded, ledger: part.ledger.clone(), status, is_shown: false, turn_count: 0, former_bytes: 0 }
     }
 
     /// `held` is `None` if the part has changed no document.
