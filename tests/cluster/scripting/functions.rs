@@ -214,10 +214,10 @@ fn each_node_has_its_own_script_cache() {
     assert_eq!(call(node, &["SCRIPT", "LOAD", "return 1"]), SHA);
     assert!(call(node, &["SCRIPT", "LOAD", "return +"]).starts_with("ERR Error compiling script"));
     assert_eq!(call(node, &["SCRIPT", "EXISTS", SHA, "other", &SHA.to_uppercase()]), "1 0 1");
-    assert_eq!(call(&cluster.nodes[1], &["SCRIPT", "EXISTS", SHA]), "0");
     assert!(call(node, &["INFO", "memory"]).contains("number_of_cached_scripts:1\r\n"));
     assert_eq!(call(node, &["SCRIPT", "FLUSH", "ASYNC"]), "OK");
     assert_eq!(call(node, &["SCRIPT", "EXISTS", SHA]), "0");
+    assert_eq!(call(&cluster.nodes[1], &["SCRIPT", "EXISTS", SHA]), "1", "a load spreads, and a flush does not");
     assert_eq!(call(node, &["SCRIPT", "DEBUG", "NO"]), "OK");
     assert!(call(node, &["SCRIPT", "DEBUG", "YES"]).contains("not supported"));
 }
