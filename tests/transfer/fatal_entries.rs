@@ -21,6 +21,12 @@ const SPARE_BYTES: u64 = 32 << 20;
 
 /// Starts the node with too little address space for the fatal write, and waits until it has died.
 fn die(node: &mut Node, halt: &Path) {
+    assert!((0..5).any(|_| dies_unwarned(node, halt)), "{}", node.log());
+}
+
+/// A node reads its limits once a second. If it sees the new one in time, it waits for memory, and is stopped.
+fn dies_unwarned(node: &mut Node, halt: &Path) -> bool {
+    let said_bytes = node.log().len();
     let reached = halt.with_extension("reached");
     fs::write(halt, "").expect("writes");
     let _ = fs::remove_file(&reached);
@@ -34,7 +40,14 @@ fn die(node: &mut Node, halt: &Path) {
     prlimit(pid, Resource::As, Rlimit { current: limit, maximum: limit }).expect("limits");
     prlimit(pid, Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).expect("limits");
     fs::remove_file(halt).expect("removes");
+    let has_said = |text| node.log()[said_bytes..].contains(text);
+    eventually(LONG_WAIT, || node.log(), || has_said("memory allocation of") || has_said("waits for memory"));
+    if !has_said("memory allocation of") {
+        node.kill();
+        return false;
+    }
     assert_eq!(node.wait(LONG_WAIT), None, "{}", node.log());
+    true
 }
 
 #[test]
