@@ -147,21 +147,22 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
     let identity = (file.record.node, file.record.key_state());
     let peers = transport_config(config, parameters.clone(), room.clone(), identity, &topology, disk.clone());
-    let level = peers.level.clone();
+    let (level, timers) = (peers.level.clone(), timers(config));
+    let memory = Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
         let peers = TransportConfig { workers: runtimes.clone(), ..peers };
-        Transport::start(wire, peers, Arc::new(PeerInbox { hints, questions, connections, known: is_known }))?
+        let inbox = Arc::new(PeerInbox { hints, questions, connections, known: is_known });
+        Transport::start_within(Some(memory.ledger.clone()), wire, peers, inbox)?
     };
-    let timers = timers(config);
     let promised = promise::renew(&config.data_dir, timers.election_max)?;
     let seed = ReplicaSeed {
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
         cycle: Arc::default(),
         space: Arc::new(Space::new(room)),
-        memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
+        memory,
         log,
         storage,
         disk,
@@ -183,7 +184,6 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         founding_slots: Arc::new(move |group| slots_of(&slots_known, group).unwrap_or_default()),
         failed,
     };
-    transport.use_ledger(&seed.memory.ledger);
     let start = Start {
         announced: formation_config(config, topology.node(file.record.node)).info,
         file,

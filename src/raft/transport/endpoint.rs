@@ -148,6 +148,16 @@ pub struct Shared {
 impl Transport {
     /// Binds the listeners; connections run on the current runtime.
     pub fn start(wire: Arc<dyn Wire>, config: TransportConfig, receiver: Arc<dyn Receiver>) -> io::Result<Self> {
+        Self::start_within(None, wire, config, receiver)
+    }
+
+    /// § A node that listens needs its ledger from the first connection on. A leader may send a large entry at once.
+    pub(crate) fn start_within(
+        ledger: Option<Arc<Ledger>>,
+        wire: Arc<dyn Wire>,
+        config: TransportConfig,
+        receiver: Arc<dyn Receiver>,
+    ) -> io::Result<Self> {
         let listeners = config.listen.iter().map(|address| wire.listen(*address)).collect::<io::Result<Vec<_>>>()?;
         let local_addresses = listeners.iter().map(|listener| listener.local_address()).collect::<io::Result<_>>()?;
         let hello = Hello {
@@ -165,7 +175,7 @@ impl Transport {
             hello,
             key: Mutex::new(config.key),
             level: config.level,
-            ledger: OnceLock::new(),
+            ledger: ledger.map_or_else(OnceLock::new, OnceLock::from),
             unlimited: Arc::default(),
             hash_secret: config.hash_secret,
             parameters: config.parameters,
