@@ -120,12 +120,13 @@ impl Trial {
     }
 
     fn leader(&self, group: &str) -> usize {
-        self.wait(&format!("group {group} is led"), || {
-            let status = self.status(0);
-            let group = status["groups"].as_array()?.iter().find(|known| known["id"].as_u64() == group.parse().ok())?;
-            let leader = status["nodes"].as_array()?.iter().find(|node| node["id"] == group["leader"])?;
-            self.cluster.nodes.iter().position(|node| leader["address"] == node.address().to_string().as_str())
-        })
+        self.wait(&format!("group {group} is led"), || self.leader_in(&self.status(0), group))
+    }
+
+    fn leader_in(&self, status: &Value, group: &str) -> Option<usize> {
+        let group = status["groups"].as_array()?.iter().find(|known| known["id"].as_u64() == group.parse().ok())?;
+        let leader = status["nodes"].as_array()?.iter().find(|node| node["id"] == group["leader"])?;
+        self.cluster.nodes.iter().position(|node| leader["address"] == node.address().to_string().as_str())
     }
 
     /// Kills those of `parts` whose turn it is, lets the others take the steps, and starts them again.
@@ -173,8 +174,13 @@ impl Trial {
             let reached = || (0..left.len()).find_map(|at| Some((at, self.reached(left[at].1)?)));
             let (at, group) = self.wait(&format!("one of {left:?} is reached"), reached);
             let (turn, step) = left.remove(at);
-            let group = if group == META { "1" } else { &group };
-            self.crash([self.leader(group), node, self.leader(META)], round + turn, &[step.to_owned()]);
+            // A removal may dissolve any data group, also the one that has reached the step.
+            let leader = self.wait(&format!("group {group}, or else a data group, is led"), || {
+                let status = self.status(0);
+                let ids = status["groups"].as_array()?.iter().map(|known| known["id"].to_string());
+                self.leader_in(&status, &ids.filter(|id| id != META).min_by_key(|id| *id != group)?)
+            });
+            self.crash([leader, node, self.leader(META)], round + turn, &[step.to_owned()]);
         }
     }
 
