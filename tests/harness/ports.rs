@@ -1,31 +1,59 @@
 //! Ports that no other test takes.
 
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::{LazyLock, OnceLock};
+
+use parking_lot::Mutex;
+use socket2::{Domain, Socket, Type};
 
 /// Distance between a node's client port and its peer and HTTP ports.
 const PEER_OFFSET: u16 = 10_000;
 pub const HTTP_OFFSET: u16 = 1_000;
 const BLOCK_PORTS: u16 = 500;
+const HELD_PORTS_MAX: usize = 16;
 pub const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-/// Tests run side by side: each takes the next ports, below the ephemeral range, and skips those in use. A port can be free only because its node
-/// is stopped at the moment, so a run of all tests has ports enough to come by none twice.
+/// The ports that no running test holds, the longest unused first.
+static UNHELD: LazyLock<Mutex<VecDeque<u16>>> =
+    LazyLock::new(|| Mutex::new((0..BLOCK_PORTS).map(|offset| block_of_ports() + offset).collect()));
+
+thread_local! {
+    static HELD: RefCell<Held> = const { RefCell::new(Held(VecDeque::new())) };
+}
+
+/// A test's latest ports. They stay its own until its thread ends, because a stopped node's port looks free.
+struct Held(VecDeque<u16>);
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        UNHELD.lock().append(&mut self.0);
+    }
+}
+
+/// Client ports below the ephemeral range, whose peer and HTTP ports are free too.
 pub fn free_ports(count: usize) -> Vec<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = block_of_ports();
-    let mut ports = Vec::new();
+    let (mut ports, mut unheld) = (Vec::new(), UNHELD.lock());
     while ports.len() < count {
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS;
-        let free = [port, port + PEER_OFFSET, port + HTTP_OFFSET]
-            .iter()
-            .all(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
-        if free {
+        let port = unheld.pop_front().expect("the running tests hold fewer ports than a block has");
+        if [port, port + PEER_OFFSET, port + HTTP_OFFSET].into_iter().all(is_free) {
             ports.push(port);
+        } else {
+            unheld.push_back(port);
         }
     }
+    HELD.with_borrow_mut(|Held(held)| {
+        held.extend(&ports);
+        unheld.extend(held.drain(..held.len().saturating_sub(HELD_PORTS_MAX)));
+    });
     ports
+}
+
+/// The probe does not listen. A child that another test is starting inherits it, and would keep the port for a moment.
+fn is_free(port: u16) -> bool {
+    let probe = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    probe.set_reuse_address(true).and_then(|()| probe.bind(&SocketAddr::from((LOOPBACK, port)).into())).is_ok()
 }
 
 /// The first of this process's own client ports: a listener that it keeps says to other processes that they are taken. Client ports begin at 11, 13, 15,

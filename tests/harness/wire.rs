@@ -91,6 +91,11 @@ impl Connection {
         false
     }
 
+    /// Closes at once. A dropped socket stays open while a child of another test, which has inherited it, is starting.
+    pub fn close(mut self) {
+        self.close_sending();
+    }
+
     /// Half-closes: replies can still be read.
     pub fn close_sending(&mut self) {
         self.stream.get_ref().shutdown(std::net::Shutdown::Write).expect("an open socket");

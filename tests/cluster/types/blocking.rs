@@ -281,7 +281,7 @@ fn a_client_that_has_gone_takes_nothing_from_the_next_push() {
             for _ in 0..round / cases.len() * 2 {
                 pusher.call(&["PING"]).unwrap();
             }
-            drop(waiter);
+            waiter.close();
             pusher.call(&["PING"]).unwrap();
             assert!(!matches!(pusher.call(&line(push)).unwrap(), Reply::Error(_)));
             if matches!(pusher.call(&line(look)).unwrap().text().as_str(), "0" | "(nil)") {
