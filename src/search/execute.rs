@@ -4,13 +4,14 @@ use bytes::Bytes;
 use roaring::RoaringBitmap;
 
 use super::content::{Content, FieldValue};
+use super::encoded::PartWriter;
 use super::error::{SearchError, check_limit};
 use super::evaluate::Evaluation;
 use super::field::FieldKind;
 use super::index::Index;
 use super::memory::{Allowance, Passing};
 use super::order::{Order, Rank, SortKey};
-use super::part::{Budget, Meter, PART_BYTES_MAX, Part, ROWS_MAX, Row, SortValue};
+use super::part::{Budget, Meter, PART_BYTES_MAX, ROWS_MAX, Row, SortValue};
 use super::plan::Plan;
 use super::query::{Knn, VectorClause};
 use super::reply::distance_text;
@@ -45,19 +46,26 @@ impl Candidate<'_> {
 
 impl<C: Content> Index<C> {
     #[cfg(any(test, fuzzing))]
-    pub(crate) fn search(&self, request: &Request, slots: &SlotSet, budget: &Budget<'_>) -> Result<Part, SearchError> {
-        self.search_within(usize::MAX, request, slots, budget)
+    pub(crate) fn search(
+        &self,
+        request: &Request,
+        slots: &SlotSet,
+        budget: &Budget<'_>,
+    ) -> Result<super::Part, SearchError> {
+        let encoded = self.search_within(usize::MAX, request, slots, budget, &mut |_| ())?;
+        Ok(postcard::from_bytes(&encoded).expect("a part"))
     }
 
-    /// The part of the documents in `slots`. The request must have been parsed with this index's definition. Fails with
-    /// [`SearchError::NeedsRoom`] as soon as the rows exceed `room_bytes`.
+    /// The encoded part of the documents in `slots`. The request must have been parsed with this index's definition.
+    /// `note` gets the key of each row. Fails with [`SearchError::NeedsRoom`] as soon as the rows exceed `room_bytes`.
     pub(crate) fn search_within(
         &self,
         room_bytes: usize,
         request: &Request,
         slots: &SlotSet,
         budget: &Budget<'_>,
-    ) -> Result<Part, SearchError> {
+        note: &mut dyn FnMut(&[u8]),
+    ) -> Result<Vec<u8>, SearchError> {
         let (query, meter) = (&request.query, &Meter::new(budget));
         self.check_filled(query.field_count())?;
         let plan = Plan::new(&query.filter, self, meter)?;
@@ -73,33 +81,31 @@ impl<C: Content> Index<C> {
                 row_count = knn.k;
             }
         }
-        let mut part = Part { total: ids.len(), ..Part::default() };
+        let total = ids.len();
         row_count = row_count.min(ids.len() as usize);
         check_limit(row_count, ROWS_MAX, "results in one group")?;
         if row_count == 0 {
-            return Ok(part);
+            return Ok(PartWriter::new((total, 0.0, 0), room_bytes).finish());
         } else if row_count * size_of::<Row>() > room_bytes {
             return Err(SearchError::NeedsRoom(row_count * ROW_BYTES_GUESS));
         } else if request.order == Order::Any {
             ids = ids.iter().take(row_count).collect();
         }
         let needs_scores = request.has_scores || request.order == Order::Score;
-        let candidate_count = (2 * row_count).min(ids.len() as usize);
-        // The list of candidates grows by doubling.
-        budget.memory.spend(2 * candidate_count * size_of::<Candidate<'_>>())?;
         let scores = if needs_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
-        part.best_score =
+        let best_score =
             scores.as_deref().map_or(self.definition.score, |scores| scores.iter().copied().fold(0.0, f64::max));
         let (best, mut bytes) = (evaluation.best(request.order, &ids, scores.as_deref(), row_count)?, 0);
-        budget.memory.reserve(row_count * size_of::<Row>())?;
-        part.rows.reserve_exact(row_count);
-        for candidate in best {
-            part.rows.push(evaluation.row(request, candidate, budget.memory, &mut bytes)?);
+        let mut part = PartWriter::new((total, best_score, row_count), room_bytes);
+        for (position, candidate) in best.into_iter().enumerate() {
+            note(candidate.key);
+            let row = evaluation.row(request, candidate, &Passing::new(budget.memory), &mut bytes)?;
             if bytes > room_bytes {
-                return Err(SearchError::NeedsRoom(bytes / part.rows.len() * row_count));
+                return Err(SearchError::NeedsRoom(bytes / (position + 1) * row_count));
             }
+            part.push(&row, budget.memory)?;
         }
-        Ok(part)
+        Ok(part.finish())
     }
 
     /// Hands the row of each match in `slots` to `visit`, in any order, and returns their number. The request has no
@@ -193,7 +199,10 @@ impl<'a, C: Content> Evaluation<'a, C> {
         count: usize,
     ) -> Result<Vec<Candidate<'a>>, SearchError> {
         let compare = |one: &Candidate<'_>, other: &Candidate<'_>| order.compare(&one.rank(), &other.rank());
-        let mut best: Vec<Candidate<'a>> = Vec::new();
+        let listed_max = count + (count / 4).max(SPARE_CANDIDATES_MIN);
+        let capacity = listed_max.min(ids.len() as usize);
+        self.meter.budget.memory.spend(capacity * size_of::<Candidate<'_>>())?;
+        let mut best: Vec<Candidate<'a>> = Vec::with_capacity(capacity);
         // Once pruned, `best[count - 1]` is the worst candidate that can still be a row.
         let (mut is_pruned, mut bytes) = (false, 0);
         for (position, id) in ids.iter().enumerate() {
@@ -211,7 +220,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
             bytes += candidate.sort_value.bytes();
             self.meter.budget.memory.spend(candidate.sort_value.bytes())?;
             best.push(candidate);
-            if best.len() > count + count.max(SPARE_CANDIDATES_MIN) || bytes > 2 * PART_BYTES_MAX {
+            if best.len() == listed_max || bytes > 2 * PART_BYTES_MAX {
                 if best.len() > count {
                     best.select_nth_unstable_by(count - 1, compare);
                     best.truncate(count);
@@ -257,7 +266,13 @@ impl<'a, C: Content> Evaluation<'a, C> {
     ) -> Result<Row, SearchError> {
         let Candidate { id, key, score, sort_value, distance } = candidate;
         let content = &self.index.documents.get(id).content;
-        let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
+        let mut row = Row {
+            key: Bytes::copy_from_slice(key),
+            score,
+            fields: Vec::with_capacity(request.columns.len()),
+            sort_value,
+            distance,
+        };
         let mut count = |bytes: usize| {
             *part_bytes += bytes;
             memory.spend(bytes)?;

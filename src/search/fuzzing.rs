@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Allowance, Budget, Content, Definition, FieldValue, Index, Prepared, Request, Shortage};
+use super::{Allowance, Budget, Content, Definition, EncodedPart, FieldValue, Index, Prepared, Request, Shortage};
 use crate::protocol::{Protocol, Reply};
 use crate::slot::SlotSet;
 
@@ -69,6 +69,8 @@ pub(crate) fn check_query(input: &[u8]) {
         };
         assert!(part.rows.len() as u64 <= part.total && part.total <= DOCUMENTS.len() as u64);
         assert!(part.rows.iter().all(|row| !row.score.is_nan()));
+        let encoded = postcard::to_stdvec(&part).expect("plain data encodes");
+        let part = EncodedPart::read(&encoded).expect("it was just encoded");
         request.reply(&request.merge(vec![part]), &mut Reply::new(protocol));
     }
 }

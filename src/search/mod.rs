@@ -11,6 +11,7 @@ mod cost;
 mod definition;
 mod dictionary;
 mod documents;
+mod encoded;
 mod error;
 mod evaluate;
 mod execute;
@@ -43,6 +44,7 @@ pub(crate) use aggregate::check_expression;
 pub(crate) use aggregate::{Aggregation, Table};
 pub(crate) use content::{Content, FieldValue, JsonValue};
 pub(crate) use definition::{Definition, KeyType};
+pub(crate) use encoded::EncodedPart;
 pub(crate) use error::SearchError;
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzzing::check_query;

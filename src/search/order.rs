@@ -60,14 +60,14 @@ impl Order {
         ordering.then_with(|| one.key.cmp(other.key))
     }
 
-    fn sort(self, rows: &mut [Row]) {
-        rows.sort_by(|one, other| self.compare(&one.rank(), &other.rank()));
+    fn sort<K: AsRef<[u8]>, F>(self, rows: &mut [Row<K, F>]) {
+        rows.sort_unstable_by(|one, other| self.compare(&one.rank(), &other.rank()));
     }
 }
 
-impl Row {
+impl<K: AsRef<[u8]>, F> Row<K, F> {
     fn rank(&self) -> Rank<'_> {
-        Rank { key: &self.key, score: self.score, sort_value: &self.sort_value, distance: self.distance }
+        Rank { key: self.key.as_ref(), score: self.score, sort_value: &self.sort_value, distance: self.distance }
     }
 }
 
@@ -107,10 +107,14 @@ impl SortValue {
 
 impl Request {
     /// Combines the parts of groups that cover disjoint slots, and cuts out the requested page.
-    pub(crate) fn merge(&self, parts: Vec<Part>) -> Part {
+    pub(crate) fn merge<K: AsRef<[u8]>, F>(&self, parts: Vec<Part<K, F>>) -> Part<K, F> {
         let mut total = parts.iter().map(|part| part.total).fold(0, u64::saturating_add);
         let best_score = parts.iter().map(|part| part.best_score).fold(0.0, f64::max);
-        let mut rows: Vec<Row> = parts.into_iter().flat_map(|part| part.rows).collect();
+        let row_count: usize = parts.iter().map(|part| part.rows.len()).sum();
+        let mut lists = parts.into_iter().map(|part| part.rows);
+        let mut rows = lists.next().unwrap_or_default();
+        rows.reserve_exact(row_count - rows.len());
+        lists.for_each(|list| rows.extend(list));
         if let Some(knn) = &self.query.knn {
             // § The k nearest of all groups are chosen before SORTBY applies.
             Order::Nearest.sort(&mut rows);

@@ -17,20 +17,20 @@ const STEPS_PER_CHECK: usize = 4096;
 
 /// The matches of one group, or of all groups after the merge.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct Part<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
     /// The number of matches, including those without a row.
     pub total: u64,
     /// The highest score of all matches, if scores were computed.
     pub best_score: f64,
-    pub rows: Vec<Row>,
+    pub rows: Vec<Row<Key, Fields>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Row {
-    pub key: Bytes,
+pub(crate) struct Row<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
+    pub key: Key,
     pub score: f64,
     /// Names and values, starting with the distances that the query yields.
-    pub fields: Vec<(Bytes, Bytes)>,
+    pub fields: Fields,
     pub sort_value: SortValue,
     /// The distance in a KNN query.
     pub distance: Option<f32>,

@@ -1,9 +1,10 @@
 //! The replies of FT.SEARCH and FT.INFO. Libraries read parts of FT.INFO by position, so its order is protocol.
 
 use super::definition::Definition;
+use super::encoded::{EncodedPart, EncodedRow};
 use super::field::{Field, FieldKind};
 use super::language::Language;
-use super::part::{IndexStats, Part, Row, SortValue};
+use super::part::{IndexStats, SortValue};
 use super::request::Request;
 use super::vector::Algorithm;
 use crate::protocol::{Protocol, Reply};
@@ -61,7 +62,7 @@ pub(super) fn reply_results<T>(
 
 impl Request {
     /// Writes the reply of FT.SEARCH.
-    pub(crate) fn reply(&self, merged: &Part, reply: &mut Reply) {
+    pub(crate) fn reply(&self, merged: &EncodedPart<'_>, reply: &mut Reply) {
         let total = i64::try_from(merged.total).unwrap_or(i64::MAX);
         let row_length =
             1 + usize::from(self.has_scores) + usize::from(self.has_sort_keys) + usize::from(self.has_content);
@@ -77,9 +78,9 @@ impl Request {
         }
     }
 
-    fn reply_row(&self, row: &Row, reply: &mut Reply, label: fn(&mut Reply, &str)) {
+    fn reply_row(&self, row: &EncodedRow<'_>, reply: &mut Reply, label: fn(&mut Reply, &str)) {
         label(reply, "id");
-        reply.bulk(&row.key);
+        reply.bulk(row.key);
         if self.has_scores {
             label(reply, "score");
             reply.double(row.score);
@@ -96,8 +97,9 @@ impl Request {
         }
         if self.has_content {
             label(reply, "extra_attributes");
-            reply.map(row.fields.len());
-            for (name, value) in &row.fields {
+            let fields = row.fields.iter();
+            reply.map(fields.len());
+            for (name, value) in fields {
                 reply.bulk(name);
                 reply.bulk(value);
             }

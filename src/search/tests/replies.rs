@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::protocol::{Protocol, Reply};
-use crate::search::IndexStats;
 use crate::search::reply::distance_text;
+use crate::search::{EncodedPart, IndexStats};
 
 /// The reply with blanks for its line ends, and without the lengths of its bulk strings.
 fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
@@ -64,6 +64,9 @@ fn a_search_has_the_shape_of_redis_in_both_protocols() {
     ] {
         let options = format!("{options} PARAMS 2 v a DIALECT 2");
         let (request, part) = (request(&index, query, &options).unwrap(), search(&index, query, &options).unwrap());
+        let encoded = postcard::to_stdvec(&part).unwrap();
+        assert!((0..encoded.len()).all(|end| EncodedPart::read(&encoded[..end]).is_none()));
+        let part = EncodedPart::read(&encoded).unwrap();
         assert_eq!(written(Protocol::Resp2, |reply| request.reply(&part, reply)), resp2);
         assert_eq!(
             written(Protocol::Resp3, |reply| request.reply(&part, reply)),

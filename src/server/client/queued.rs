@@ -12,7 +12,7 @@ use crate::task;
 pub(super) const OVERHEAD_BYTES: usize = 128;
 const WORD_OVERHEAD_BYTES: usize = 8;
 /// Work on so many bytes of commands or replies is too long for a worker.
-const LONG_BYTES_MIN: usize = 1 << 20;
+const LONG_BYTES_MIN: usize = 256 << 10;
 
 /// A command that runs later than its request is in the read buffer.
 #[derive(Debug)]

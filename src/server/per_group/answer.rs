@@ -37,7 +37,9 @@ pub async fn answer_for_group(
             outcome_of(read_led(group, read).await)
         }
         Some(Question::Slots(slots, Task::Scan { position, count, filter })) if is_database(filter.database) => {
-            outcome_of(read_slots(group, slots, position, count, filter).await)
+            let slice = read_slots(group, slots, position, count, filter).await;
+            let bytes = slice.as_ref().map_or(0, |slice| size_of_val(&slice.value.keys[..]));
+            offload_if_long(bytes, move || outcome_of(slice)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Slots(slots, Task::Draw { seed })) => {
             let database = session.database;

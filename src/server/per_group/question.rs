@@ -106,13 +106,29 @@ pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {
 }
 
 pub(super) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {
-    let mut reply = Reply::new(Protocol::Resp2);
-    // The value is dropped before its encoding is copied.
-    match answer.map(|value| postcard::to_stdvec(&value).expect("plain data encodes")) {
-        Ok(encoded) => reply.bulk(&encoded),
-        Err(error) => error.reply(&mut reply),
+    match answer {
+        // Measured first, so that a large value is copied only once.
+        Ok(value) => {
+            let len = postcard::experimental::serialized_size(&value).expect("plain data encodes");
+            let (mut bulk, start) = blank_bulk(len);
+            postcard::to_slice(&value, &mut bulk[start..]).expect("it was measured");
+            bulk
+        }
+        Err(error) => {
+            let mut reply = Reply::new(Protocol::Resp2);
+            error.reply(&mut reply);
+            reply.into_bytes()
+        }
     }
-    reply.into_bytes()
+}
+
+/// A bulk string of `len` zeros, and where they start.
+fn blank_bulk(len: usize) -> (BytesMut, usize) {
+    let header = format!("${len}\r\n");
+    let mut bulk = BytesMut::zeroed(header.len() + len + 2);
+    bulk[..header.len()].copy_from_slice(header.as_bytes());
+    bulk[header.len() + len..].copy_from_slice(b"\r\n");
+    (bulk, header.len())
 }
 
 pub fn decode_answer<T: DeserializeOwned>(reply: &[u8]) -> Result<T, WireError> {

@@ -15,7 +15,9 @@ use crate::cluster::{GroupId, SEARCH_LEVEL};
 use crate::command::{IndexError, WireError};
 use crate::group::{Fields, Group, IndexFailure, IndexFigures, IndexId, Purse};
 use crate::ledger::POLL_INTERVAL;
-use crate::search::{Aggregation, Allowance, Budget, Content, Definition, Index, IndexStats, Request, SearchError};
+use crate::search::{
+    Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Index, IndexStats, Request, SearchError,
+};
 use crate::server::client::Session;
 use crate::server::per_group::keyed::Failure;
 use crate::server::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
@@ -257,26 +259,21 @@ impl Run<'_> {
         let memory = &self.memory;
         let is_late =
             |request: &Request| Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-        let search = |request: &Request| {
+        let search = |request: &Request, note: &mut dyn FnMut(&[u8])| {
             let is_over = || is_late(request);
-            let part = index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over, memory })?;
-            memory.spend(ANSWER_COPIES * part.rows.iter().map(|row| row.bytes() - size_of_val(row)).sum::<usize>())?;
-            Ok::<_, SearchError>(part)
+            let part = index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over, memory }, note)?;
+            memory.spend((ANSWER_COPIES - 1) * part.len())?;
+            Ok::<_, SearchError>(Bytes::from(part))
         };
         let mut mark = |key: &[u8]| {
             if self.keys.len() < MARKED_COUNT_MAX {
                 self.keys.push(Bytes::copy_from_slice(key));
             }
         };
-        let mut search_and_mark = |request: &Request| {
-            let part = search(request)?;
-            part.rows.iter().for_each(|row| mark(&row.key));
-            Ok::<_, SearchError>(encode(&part))
-        };
         let encoded = match kind {
-            QueryKind::Search(words) => search_and_mark(&Request::parse(definition, &borrowed(words))?)?,
+            QueryKind::Search(words) => search(&Request::parse(definition, &borrowed(words))?, &mut mark)?,
             QueryKind::Aggregate(words) => {
-                search_and_mark(Aggregation::parse(definition, &borrowed(words))?.request())?
+                search(Aggregation::parse(definition, &borrowed(words))?.request(), &mut mark)?
             }
             QueryKind::Fold(words) => {
                 let aggregation = Aggregation::parse(definition, &borrowed(words))?;
@@ -286,7 +283,7 @@ impl Run<'_> {
                 memory.reserve(memory.spent_bytes() - spent_bytes)?;
                 encode(&fold)
             }
-            QueryKind::Keys(count_max) => encode(&search(&Request::for_keys(definition, *count_max))?),
+            QueryKind::Keys(count_max) => search(&Request::for_keys(definition, *count_max), &mut |_| ())?,
             QueryKind::TagValues(field) => {
                 let tags = index.tag_values(field, slots, memory)?;
                 memory.spend(ANSWER_COPIES * tags.iter().map(Bytes::len).sum::<usize>())?;
@@ -298,7 +295,8 @@ impl Run<'_> {
                 encode(&tags)
             }
             QueryKind::Report => {
-                let documents = search(&Request::for_keys(definition, 0))?.total;
+                let part = search(&Request::for_keys(definition, 0), &mut |_| ())?;
+                let documents = EncodedPart::read(&part).expect("it was just encoded").total;
                 encode(&IndexReport { group: self.group, documents, stats: index.stats(), stale_bucket_count: 0 })
             }
         };

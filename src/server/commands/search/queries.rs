@@ -12,7 +12,7 @@ use crate::command::{SearchCommand, WireError};
 use crate::group::Purse;
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::replication::Catalog;
-use crate::search::{Aggregation, Allowance, Budget, Definition, Request, SearchError};
+use crate::search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Request, SearchError};
 use crate::server::client::{Session, compute_reply, offload_if_long};
 use crate::server::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
 use crate::server::per_group::{QueryKind, borrowed, query_time_max};
@@ -148,7 +148,9 @@ async fn finish(
 }
 
 fn reply_search(request: &Request, answers: Vec<Bytes>, reply: &mut Reply) -> Result<(), Failure> {
-    request.reply(&request.merge(decode(answers)?), reply);
+    let parts: Option<_> = answers.iter().map(|answer| EncodedPart::read(answer)).collect();
+    let merged = request.merge(parts.ok_or(WireError::Misunderstood)?);
+    request.reply(&merged, reply);
     Ok(())
 }
 
