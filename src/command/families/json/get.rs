@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::path::{LEGACY_ROOT, Path};
 use super::render::{Format, Spacing, is_resp3, reply_optional, reply_text};
-use super::select::select;
+use super::select::Found;
 use super::work::{VISIT_BYTES, Work, document, read};
 use crate::command::errors::{JsonError, WireError};
 use crate::command::parse::{Argv, Keyword};
@@ -71,22 +71,27 @@ fn json_mget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 
 /// An array of all matches, or for a legacy path the first match.
 fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<Vec<u8>>, JsonError> {
-    let found = select(&path.steps, root, work)?;
-    let Some((first, others)) = found.split_first() else { return Ok((!path.is_legacy).then(|| b"[]".to_vec())) };
-    let written = if path.is_legacy { &found[..1] } else { &found[..] };
-    let measure = |bytes_max: usize| {
-        written.iter().try_fold(1, |sum: usize, one| Some(sum + 1 + one.node.text_len(bytes_max.checked_sub(sum)?)?))
-    };
-    let mut text = Work::buffer(work.make_room(measure)?.max(first.node.scanned_bytes() + 2))?;
-    text.extend((!path.is_legacy).then_some(b'['));
-    first.node.write(&mut |piece| work.append(piece, &mut text))?;
-    if !path.is_legacy {
-        for other in others {
-            text.push(b',');
-            other.node.write(&mut |piece| work.append(piece, &mut text))?;
-        }
-        text.push(b']');
+    let mut found = Found::new(&path.steps, root, work)?;
+    let Some(first) = found.first() else { return Ok((!path.is_legacy).then(|| b"[]".to_vec())) };
+    if path.is_legacy {
+        found.keep_first();
     }
+    let measure = |work: &mut Work, bytes_max: usize| {
+        let mut sum = 1;
+        found.for_each(work, &mut |node, _| {
+            sum += 1 + bytes_max.checked_sub(sum).and_then(|left| node.text_len(left)).ok_or(JsonError::TooMuchWork)?;
+            Ok(())
+        })?;
+        Ok(sum)
+    };
+    let mut text = Work::buffer(work.make_room(measure)?.max(first.scanned_bytes() + 2))?;
+    found.for_each(work, &mut |node, work| {
+        if !path.is_legacy {
+            text.push(if text.is_empty() { b'[' } else { b',' });
+        }
+        node.write(&mut |piece| work.append(piece, &mut text))
+    })?;
+    text.extend((!path.is_legacy).then_some(b']'));
     Ok(Some(text))
 }
 
@@ -114,13 +119,13 @@ fn expand(
 ) -> Result<(), JsonError> {
     reply.array(words.len());
     for word in words {
-        let found = select(&Path::parse(word)?.steps, root, work)?;
-        reply.array(found.len());
-        for found in &found {
-            let bytes = work.measure(found.node)?;
-            work.make_room(|_| Some(bytes))?;
-            format.reply(found.node, reply);
-        }
+        let path = Path::parse(word)?;
+        let found = Found::new(&path.steps, root, work)?;
+        reply.array(found.count);
+        found.for_each(work, &mut |node, work| {
+            let bytes = work.measure(node)?;
+            work.make_room(|_, _| Ok(bytes)).map(|_| format.reply(node, reply))
+        })?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use super::compare::are_equal;
 use super::path::{LEGACY_ROOT, Path};
 use super::render::{Format, is_resp3, reply_count};
-use super::select::select;
+use super::select::Found;
 use super::work::{VISIT_BYTES, Work, document, read};
 use crate::command::errors::JsonError::{self, Expected, NoKey, NoPath, NoPathOr};
 use crate::command::errors::WireError;
@@ -133,21 +133,21 @@ impl Question {
             return Ok(fallback.map(|write| write(reply))?);
         };
         read(db, reply, |work, reply| {
-            let mut found = select(&path.steps, document.root(), work)?;
-            match (path.is_legacy, found.len()) {
+            let mut found = Found::new(&path.steps, document.root(), work)?;
+            match (path.is_legacy, found.count) {
                 (true, 0) => self.legacy_no_match.clone()?(reply),
-                (true, _) => found.truncate(1),
+                (true, _) => found.keep_first(),
                 (false, count) => reply.array(count),
             }
-            for node in found.iter().map(|found| found.node) {
+            found.for_each(work, &mut |node, work| {
                 work.visit(node)?;
                 match self.kind.as_ref().filter(|(kind, _)| *kind != node.kind()) {
                     Some((_, error)) if path.is_legacy => return Err(error.clone()),
                     Some(_) => reply.null(),
                     None => answer(node, work, reply)?,
                 }
-            }
-            Ok(())
+                Ok(())
+            })
         })
     }
 }

@@ -72,6 +72,11 @@ pub(super) fn of_set(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak
 
 /// The values and the drafts are held throughout, but the paths are followed one after the other.
 pub(super) fn of_mset(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    // So many documents are looked at only off the worker.
+    const QUICK_WORDS_MAX: usize = 32 << 10;
+    if args.len() > QUICK_WORDS_MAX && !sizing.is_exact() {
+        return Some(Peak::keeping(UNBOUNDED));
+    }
     let (mut peak, mut held_bytes, mut drafts) = (Peak::default(), 0, BTreeMap::<&[u8], Cost>::new());
     while let Some(key) = args.next() {
         let (path, value) = (args.next()?, footprint(args.next()?, sizing));

@@ -71,13 +71,13 @@ impl Spacing<'_> {
         }
         // The text itself has been paid for.
         work.refund(text.len());
-        let measure = |bytes_max: usize| {
+        let measure = |_: &mut Work, bytes_max: usize| {
             let mut bytes = 0;
             let counted = self.write(&text, |piece, times| {
                 bytes += piece.len() * times;
                 if bytes <= bytes_max { Ok(()) } else { Err(JsonError::TooMuchWork) }
             });
-            counted.ok().map(|()| bytes)
+            counted.map(|()| bytes)
         };
         let mut out = Work::buffer(work.make_room(measure)?)?;
         self.write(&text, |piece, times| {

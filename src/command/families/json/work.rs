@@ -75,6 +75,10 @@ impl Work {
         Self { bytes_max, ..self }
     }
 
+    pub(super) fn spent_bytes(&self) -> usize {
+        self.spent_bytes
+    }
+
     pub(super) fn listed_bytes(&self) -> usize {
         self.listed_bytes
     }
@@ -102,13 +106,17 @@ impl Work {
     }
 
     /// Before a long read builds a text: counts it under `maxmemory-clients`, and returns its length. `measure` gets
-    /// the work that is left, and returns `None` if the text is longer. A short read builds without measuring.
+    /// the work that is left, and fails if the text is longer. A short read builds without measuring.
     ///
     /// § A reply that the node has memory for gets through, unless it is above the clients' limit only because it
     /// repeats or pads its source.
-    pub(super) fn make_room(&mut self, measure: impl FnOnce(usize) -> Option<usize>) -> Result<usize, JsonError> {
+    pub(super) fn make_room(
+        &mut self,
+        measure: impl FnOnce(&mut Self, usize) -> Result<usize, JsonError>,
+    ) -> Result<usize, JsonError> {
+        let left_bytes = self.bytes_max.saturating_sub(self.spent_bytes);
+        let bytes = if self.reply_room.is_some() { measure(self, left_bytes)? } else { 0 };
         let Some(ReplyRoom { meter, built_bytes, source_bytes }) = &mut self.reply_room else { return Ok(0) };
-        let bytes = measure(self.bytes_max.saturating_sub(self.spent_bytes)).ok_or(JsonError::TooMuchWork)?;
         *built_bytes += bytes;
         if let Some(meter) = meter
             && (*built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) || !meter.add(bytes))
