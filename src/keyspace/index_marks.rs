@@ -38,6 +38,7 @@ pub(super) struct IndexMarks {
     dirty_count: AtomicUsize,
     dirty_bytes: AtomicUsize,
     backlog_bytes_max: AtomicUsize,
+    overdue_count: AtomicUsize,
     pub schemas: Arc<Schemas>,
 }
 
@@ -75,6 +76,8 @@ pub(crate) struct Backlog {
     pub bytes: usize,
     /// What the node's memory allows. Writes wait at this size.
     pub bytes_max: usize,
+    /// The indexes that a slow query keeps a whole backlog behind.
+    overdue_count: usize,
 }
 
 impl IndexMarks {
@@ -86,6 +89,7 @@ impl IndexMarks {
             dirty_count: 0.into(),
             dirty_bytes: 0.into(),
             backlog_bytes_max: (DIRTY_BYTES_MAX / 8).into(),
+            overdue_count: 0.into(),
             schemas: Arc::default(),
         }
     }
@@ -118,7 +122,7 @@ impl Backlog {
     /// Whether the indexer has to catch up before defragmentation marks more keys. These limits are above those at
     /// which writes wait, so that writes cannot starve a pass, and well below those at which buckets turn stale.
     pub fn holds_up_defragmentation(self) -> bool {
-        self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= self.bytes_max / 3 * 4
+        self.key_count >= DIRTY_KEYS_MAX / 4 || self.bytes >= self.bytes_max / 3 * 4 || self.overdue_count > 0
     }
 }
 
@@ -165,11 +169,17 @@ impl Keyspace {
             key_count: marks.dirty_count.load(Relaxed),
             bytes: marks.dirty_bytes.load(Relaxed),
             bytes_max: marks.backlog_bytes_max.load(Relaxed),
+            overdue_count: marks.overdue_count.load(Relaxed),
         }
     }
 
     pub(crate) fn limit_index_backlog(&self, bytes_max: usize) {
         self.context.index_marks.backlog_bytes_max.store(bytes_max.min(DIRTY_BYTES_MAX / 8), Relaxed);
+    }
+
+    /// Such an index would keep each record that defragmentation moves, beside its copy.
+    pub(crate) fn note_overdue_indexes(&self, count: usize) {
+        self.context.index_marks.overdue_count.store(count, Relaxed);
     }
 
     /// No op may be applied until the caller has read the marked keys.

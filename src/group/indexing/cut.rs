@@ -110,7 +110,7 @@ pub(crate) struct Shortfall {
 pub(super) struct Extent {
     pub mark_count: u64,
     pub owned: SlotSet,
-    /// The slots that have a stale bucket which is not whole. All of them are owned.
+    /// The slots that have a stale bucket which is not whole, or missed marks. All of them are owned.
     pub stale: SlotSet,
     pub stale_bucket_count: usize,
     /// While some buckets are stale but whole: how many of the first fields have their documents.
@@ -231,10 +231,14 @@ impl Cutter {
             let has_room = tracked.backfill(keyspace, Quota { looks, documents, bytes }, &mut records) || bytes > 0;
             cut.has_more |= has_room && !tracked.stale.is_empty();
             cut.is_starved |= !has_room && room == Room::Awaited;
+            // § While missed marks are left, the index shows no state that the keys ever had.
+            let is_mixed = !tracked.missed.is_empty();
+            let unfinished = tracked.stale.difference(&tracked.whole).map(|key_slot| key_slot.slot());
+            cut.has_more |= is_mixed;
             let extent = Extent {
                 mark_count: marks.count,
                 owned,
-                stale: tracked.stale.difference(&tracked.whole).map(|key_slot| key_slot.slot()).collect(),
+                stale: if is_mixed { owned } else { unfinished.collect() },
                 filled_count: (!tracked.whole.is_empty()).then_some(tracked.filled_count),
                 stale_bucket_count: tracked.stale.len(),
                 progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
@@ -254,6 +258,7 @@ impl Cutter {
                 extent,
             });
         }
+        keyspace.note_overdue_indexes(self.overdue(keyspace.index_backlog().bytes_max).len());
         cut
     }
 

@@ -1,8 +1,8 @@
 //! The marks that one index has missed while a slow query kept its part of a cut from entering.
 //!
-//! The index keeps the old versions of these keys alive, and the cut that makes up for them runs on the worker. So
-//! they are bounded. First the clients that write such keys wait. Too many keys then turn their buckets stale, and too
-//! many bytes make the indexer wait.
+//! The index keeps the old versions of these keys alive, so they are bounded. First the clients that write such keys
+//! wait, and so does defragmentation. Too many bytes make the indexer wait. Cuts run on the worker, so each makes up
+//! for only some of the keys. Turning their buckets stale instead would build the whole index again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,6 @@ const BACKLOGS_MAX: usize = 4;
 pub(super) struct Missed {
     dirty: BTreeMap<Key, KeySlot>,
     stale: BTreeSet<KeySlot>,
-    /// Also counts the keys that `stale` has taken over.
-    key_count: usize,
     bytes: usize,
 }
 
@@ -32,29 +30,32 @@ impl Missed {
         self.dirty.extend(marks.dirty.iter().filter(|(key, _)| definition.covers(key)).cloned());
         self.stale.extend(&marks.stale);
         let added_count = self.dirty.len() - count_before;
-        self.key_count += added_count;
         self.bytes += marks.bytes / marks.dirty.len().max(1) * added_count;
-        if self.dirty.len() > BACKLOGS_MAX * BACKLOG_KEYS_MAX {
-            self.stale.extend(std::mem::take(&mut self.dirty).values());
-        }
     }
 
     /// `bytes_max` is the limit on one backlog.
     pub fn holds_up_writers(&self, bytes_max: usize) -> bool {
-        self.key_count >= BACKLOG_KEYS_MAX || self.bytes > bytes_max
+        self.dirty.len() >= BACKLOG_KEYS_MAX || self.bytes > bytes_max
     }
 
     pub fn holds_up_indexer(&self, bytes_max: usize) -> bool {
         self.bytes / BACKLOGS_MAX > bytes_max
     }
 
-    /// The missed marks together with the new ones; `None` if none were missed.
+    pub fn is_empty(&self) -> bool {
+        self.dirty.is_empty() && self.stale.is_empty()
+    }
+
+    /// Adds the new marks, and takes a backlog more than that, so that the rest shrinks. `None` if none were missed.
     pub fn take_with(&mut self, marks: &TakenMarks, definition: &Definition) -> Option<TakenMarks> {
-        if self.dirty.is_empty() && self.stale.is_empty() {
+        if self.is_empty() {
             return None;
         }
         self.add(marks, definition);
-        let Self { dirty, stale, bytes, .. } = std::mem::take(self);
-        Some(TakenMarks { count: marks.count, dirty: dirty.into_iter().collect(), stale, bytes })
+        let key_bytes = self.bytes / self.dirty.len().max(1);
+        let dirty = std::iter::from_fn(|| self.dirty.pop_first()).take(marks.dirty.len() + BACKLOG_KEYS_MAX).collect();
+        let bytes = self.bytes - key_bytes * self.dirty.len();
+        self.bytes -= bytes;
+        Some(TakenMarks { count: marks.count, dirty, stale: std::mem::take(&mut self.stale), bytes })
     }
 }

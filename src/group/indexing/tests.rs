@@ -386,7 +386,7 @@ fn a_slow_query_holds_up_only_its_own_index_and_in_the_end_its_writers() {
 }
 
 #[test]
-fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index() {
+fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index_and_need_no_rebuild() {
     let mut replica = Replica::with_index(HASHES);
     replica.toggle(DOCUMENTS);
     replica.catch_up(AMPLE);
@@ -397,8 +397,13 @@ fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index() {
             replica.cut(AMPLE);
         }
         assert_eq!((replica.compare(DOCUMENTS, "beside"), replica.cutter.overdue(usize::MAX).len()), (Some(0), 1));
+        assert!(replica.keyspace.index_backlog().holds_up_defragmentation());
     });
-    replica.catch_up(AMPLE);
+    // No backfill is needed, and no search sees only some of the changes.
+    while replica.cut(Room::Awaited) {
+        assert!(replica.lack(HASHES).is_some());
+    }
+    assert!(!replica.keyspace.index_backlog().holds_up_defragmentation());
     assert_eq!(replica.compare(HASHES, "afterwards"), Some(count));
 }
 
