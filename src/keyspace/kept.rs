@@ -6,10 +6,11 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::keyspace::collection::{Collection, MemberHasher};
-use crate::keyspace::shape::ValueType;
+use crate::keyspace::shape::{Encoding, ValueType};
 use crate::keyspace::storage::Record;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::KeyAddress;
+use crate::keyspace::types::hash::Field;
 use crate::slot::KeySlot;
 
 /// One version of a key. It shares the keyspace's memory, unless it is tiny.
@@ -83,6 +84,13 @@ impl KeptRecord {
     /// `None` for a string.
     pub fn collection(&self, hasher: MemberHasher) -> Option<Collection> {
         self.record.collection(hasher)
+    }
+
+    /// The fields of a small hash, read in place. `None` for any other value.
+    pub fn small_fields(&self) -> Option<impl Iterator<Item = Field<'_>>> {
+        let (shape, elements) = self.record.packed()?;
+        let is_small_hash = (shape.value_type(), shape.encoding()) == (ValueType::Hash, Encoding::Listpack);
+        is_small_hash.then(|| (0..elements.len()).map(move |index| Field::of_small(elements.get(index))))
     }
 
     /// When the key or one of its fields expires, whichever is earlier.

@@ -137,7 +137,12 @@ impl Content for KeyContent {
     }
 
     fn shown(&self, identifier: &[u8], memory: &dyn Allowance) -> Result<Option<Bytes>, Shortage> {
-        self.ledger.reader.shown(self.collection(), identifier, memory)
+        match self.record.small_fields() {
+            Some(mut fields) => {
+                Ok(fields.find(|field| field.name == identifier).map(|field| Bytes::copy_from_slice(field.value)))
+            }
+            None => self.ledger.reader.shown(self.collection(), identifier, memory),
+        }
     }
 
     fn all(&self) -> Vec<(Bytes, Bytes)> {

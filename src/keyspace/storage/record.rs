@@ -14,6 +14,7 @@ use crate::keyspace::storage::body::{Big, Body, Content, FLAG_EXPIRES, Large, PA
 use crate::keyspace::storage::prefetch::prefetch;
 use crate::keyspace::storage::rope::{Patch, Piece, SharedValue};
 use crate::keyspace::terms::Value;
+use crate::keyspace::tree::Packed;
 
 /// Room for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
@@ -105,6 +106,13 @@ impl Record {
             View::Flat(flat) => Some(Collection::of_leaf(Shape::of_flags(flat.flags), hasher, self.body.leaf(0))),
             View::Big(big) => big.collection().cloned(),
         }
+    }
+
+    /// The elements of a collection that lies inside the record, without the copy that [`Self::collection`] may make.
+    pub(in crate::keyspace) fn packed(&self) -> Option<(Shape, Packed<'_>)> {
+        let View::Flat(flat) = self.body.view() else { return None };
+        let shape = Shape::of_flags(flat.flags);
+        (shape != Shape::STRING).then(|| (shape, Packed::new(flat.value())))
     }
 
     /// The collection, if it is too large to lie inside the record.

@@ -211,7 +211,7 @@ impl Leaf {
 
 impl<'a> Packed<'a> {
     #[inline]
-    fn new(body: &'a [u8]) -> Self {
+    pub fn new(body: &'a [u8]) -> Self {
         let (ends, elements) = body[FIELD_BYTES..].split_at(FIELD_BYTES * field(body, 0));
         Self { ends: ends.as_chunks().0, elements }
     }

@@ -268,7 +268,7 @@ impl<'a> Field<'a> {
     }
 
     #[inline]
-    fn of_small(element: &'a [u8]) -> Self {
+    pub(in crate::keyspace) fn of_small(element: &'a [u8]) -> Self {
         let (head, rest) = element.split_first().unwrap_or((&0, &[]));
         let (expire_at, rest) = if head & HAS_TIME == 0 { (None, rest) } else { split_time(rest) };
         let (name, value) = rest.split_at_checked(usize::from(head & !HAS_TIME)).unwrap_or_default();

@@ -120,6 +120,8 @@ impl<'a> Walk<'a> {
                 self.visit(node);
             }
             let fresh = &self.trail[known_count..];
+            // The first line of each vector, so that their page walks overlap.
+            fresh.iter().for_each(|&node| self.slab.space().prefetch(Point(&self.slab.point(node).0[..1])));
             if let Some(&first) = fresh.first() {
                 self.slab.space().prefetch(self.slab.point(first));
             }
