@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use crate::command::WireError;
 use crate::protocol::Reply;
 use crate::raft;
+use crate::server::client::reply_locations::may_adopt;
 use crate::server::client::session::Session;
 use crate::server::state::{Buffer, Meter, Shared};
 
@@ -47,7 +48,7 @@ pub async fn compute_reply(
 pub(crate) async fn append_long(reply: &mut Reply, bytes: BytesMut) {
     if bytes.len() <= PART_BYTES {
         return reply.append_raw(&bytes);
-    } else if reply.is_empty() && !reply.is_discarded() && reply.meter().is_none() {
+    } else if reply.is_empty() && !reply.is_discarded() && reply.meter().is_none() && may_adopt(&bytes) {
         *reply.buffer_mut() = bytes;
         return;
     }

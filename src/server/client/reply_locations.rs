@@ -12,6 +12,8 @@ use crate::protocol::{Cursor, Replies, Reply};
 
 /// From this size on a chunk's buffer is sent as it is instead of being copied.
 const ADOPTED_BYTES_MIN: usize = 16 << 10;
+/// A worker copies at most this much of a reply without yielding.
+const COPIED_AT_ONCE_MAX: usize = 8 << 20;
 
 /// Where one reply lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,11 +118,17 @@ impl Rest<'_> {
     }
 }
 
+/// Whether a buffer may become the connection's own. One that is mostly spare room is copied whole if the socket does
+/// not take it at once, so a long one has to be copied in parts instead.
+pub(super) fn may_adopt(buffer: &BytesMut) -> bool {
+    buffer.len() <= COPIED_AT_ONCE_MAX || buffer.capacity() <= 3 * buffer.len()
+}
+
 /// Takes over a large buffer that holds exactly these replies, in order. Copying a small buffer is cheaper, since the
 /// connection's own buffer already exists.
 fn sole_buffer(places: &[ReplyLocation], buffers: &mut [Replies]) -> Option<BytesMut> {
     let [buffer] = buffers else { return None };
-    if buffer.bytes().len() < ADOPTED_BYTES_MIN {
+    if buffer.bytes().len() < ADOPTED_BYTES_MIN || !may_adopt(buffer.bytes()) {
         return None;
     }
     let mut next = 0;

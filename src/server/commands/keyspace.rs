@@ -18,7 +18,7 @@ use crate::command::WireError;
 use crate::group::{ChunkOutcome, Group};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::random;
-use crate::server::client::{Flow, growing_reply_bytes_max};
+use crate::server::client::{Flow, append_long, growing_reply_bytes_max};
 use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
@@ -46,7 +46,10 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
                 found.insert(0, context.reply.buffer());
             }
             match found.end_meter(0) {
-                true if is_longer => *context.reply.buffer_mut() = found.into_bytes(),
+                true if is_longer => {
+                    context.reply.buffer_mut().clear();
+                    append_long(context.reply, found.into_bytes()).await;
+                }
                 true => {
                     let found = found.into_replies();
                     found.append_to(context.reply.buffer_mut(), 0..found.bytes().len());
