@@ -33,6 +33,7 @@ pub(crate) struct Footprint {
 /// The size of a payload of DUMP once its strings are decompressed. Nothing is decoded or checked.
 pub(crate) fn expanded_bytes(payload: &[u8]) -> u64 {
     let mut cursor = Cursor::new(payload);
+    cursor.is_summed = false;
     // This version allows every type. The count stands wherever the walk ends.
     let _ = cursor.byte().and_then(|kind| cursor.pass_value(kind, Version::VALKEY_9));
     cursor.expanded_bytes.min(payload.len() as u64 * LZF_RATIO_MAX)

@@ -15,6 +15,8 @@ pub struct Cursor<R> {
     source: R,
     pub offset: u64,
     pub checksum: u64,
+    /// False if nobody reads the checksum, which takes most of a walk's time.
+    pub(crate) is_summed: bool,
     /// The bytes since the last call of `keep`; after `discard`, only those of the last read.
     pub kept: Vec<u8>,
     /// The size of the kept bytes once their strings are decompressed.
@@ -36,7 +38,15 @@ use Part::{Each, Lengths, Raw, Text};
 
 impl<R: Read> Cursor<R> {
     pub fn new(source: R) -> Self {
-        Self { source, offset: 0, checksum: 0, kept: Vec::new(), expanded_bytes: 0, expanded_bytes_max: None }
+        Self {
+            source,
+            offset: 0,
+            checksum: 0,
+            is_summed: true,
+            kept: Vec::new(),
+            expanded_bytes: 0,
+            expanded_bytes_max: None,
+        }
     }
 
     /// Starts to collect the bytes that are read.
@@ -196,7 +206,9 @@ impl<R: Read> Cursor<R> {
                 ErrorKind::UnexpectedEof => FileError::Truncated { offset: self.offset },
                 _ => FileError::Io(error),
             })?;
-            self.checksum = extend_crc64(self.checksum, &self.kept[start..]);
+            if self.is_summed {
+                self.checksum = extend_crc64(self.checksum, &self.kept[start..]);
+            }
             self.offset += step;
             bytes -= step;
         }

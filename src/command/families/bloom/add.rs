@@ -14,8 +14,8 @@ use crate::protocol::Reply;
 commands! { [Bloom]
     "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_peak);
     "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add) by_keys(add_peak);
-    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) write(342, bf_madd) by_keys(add_peak);
-    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) write(343, bf_insert) by_keys(insert_peak);
+    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) counted_write(342, bf_madd, 32) by_keys(add_peak);
+    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) counted_write(343, bf_insert, 32) by_keys(insert_peak);
 }
 
 /// § Redis's defaults. They are no settings here, because replicas must agree on them.

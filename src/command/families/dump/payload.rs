@@ -41,7 +41,7 @@ const SPARE_BYTES: usize = 256;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
 /// A longer payload is walked only off the worker.
-const WALKED_BYTES_MAX: usize = 4 << 20;
+const WALKED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Debug, Default)]
 struct Options {
