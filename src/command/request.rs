@@ -2,6 +2,7 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
+use crate::command::families::sort_lookup_option;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, plan_arguments};
 use crate::keyspace::{Keyspace, Time};
@@ -65,8 +66,42 @@ impl Target {
         time: Time,
         reply: &mut Reply,
     ) -> Option<(ReadOutcome, Option<Box<Wait>>)> {
+        self.read_view(args, (keyspace, database), time, reply, |db| db)
+    }
+
+    /// Like [`Self::read`], but the outcome is also `Due` if the read would hold its locks for long.
+    #[inline]
+    pub(crate) fn read_on_worker(
+        &self,
+        args: &Args<'_>,
+        keyspace: &Keyspace,
+        database: u8,
+        time: Time,
+        reply: &mut Reply,
+    ) -> Option<ReadOutcome> {
+        if self.row.check_reach.is_none() {
+            return self.read(args, keyspace, database, time, reply);
+        }
+        self.read_view(args, (keyspace, database), time, reply, |db| db.on_worker()).map(|(outcome, _)| outcome)
+    }
+
+    /// Whether the read finds further keys as it goes. It cannot work on clones, and so may hold its locks for long.
+    #[inline]
+    pub(crate) fn looks_up_keys(&self, args: &Args<'_>) -> bool {
+        self.row.check_reach.is_some() && sort_lookup_option(args).is_some()
+    }
+
+    fn read_view(
+        &self,
+        args: &Args<'_>,
+        (keyspace, database): (&Keyspace, u8),
+        time: Time,
+        reply: &mut Reply,
+        prepare: fn(Db<'_>) -> Db<'_>,
+    ) -> Option<(ReadOutcome, Option<Box<Wait>>)> {
         let function = self.row.view.expect("a read that blocks or has several keys runs on the view");
-        let mut answer = |mut db: Db<'_>| {
+        let mut answer = |db: Db<'_>| {
+            let mut db = prepare(db);
             let outcome = db.answer(function, Argv::of_request(*args).behind_subcommand(self.row.name), reply);
             (outcome, db.take_wait())
         };

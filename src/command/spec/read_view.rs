@@ -30,6 +30,7 @@ pub enum ReadOutcome {
     Done,
     /// A key is past due by the clock but not yet by the log: the caller rolls the reply back and sends the read
     /// through the log. § No read answers "expired" from a clock alone, or a later leader could bring the key back.
+    /// A worker's read that would hold its locks for long goes the same way.
     Due,
     /// The values were taken. The caller runs the job after it has released the bucket's lock.
     Compute(Box<Job>),
@@ -40,7 +41,8 @@ pub enum ReadOutcome {
 pub struct Db<'a> {
     source: Source<'a>,
     time: Time,
-    met_due_key: bool,
+    needs_log: bool,
+    is_on_worker: bool,
     /// A collection was wanted without its due elements.
     has_thinned: bool,
     job: Option<Job>,
@@ -69,7 +71,31 @@ impl<'a> Db<'a> {
 
     fn of(source: Source<'a>, time: Time) -> Self {
         let found = SmallVec::new();
-        Self { source, time, met_due_key: false, has_thinned: false, job: None, wait: None, found, work_bytes: 0 }
+        Self {
+            source,
+            time,
+            needs_log: false,
+            is_on_worker: false,
+            has_thinned: false,
+            job: None,
+            wait: None,
+            found,
+            work_bytes: 0,
+        }
+    }
+
+    /// For a caller that can send the read through the log instead.
+    pub(crate) fn on_worker(self) -> Self {
+        Self { is_on_worker: true, ..self }
+    }
+
+    pub(crate) fn is_on_worker(&self) -> bool {
+        self.is_on_worker
+    }
+
+    /// On a worker, gives up a read that needs its locks for long. Apply then answers it on another thread.
+    pub(crate) fn leave_worker(&mut self) {
+        self.needs_log |= self.is_on_worker;
     }
 
     /// Runs a read command's function.
@@ -78,7 +104,7 @@ impl<'a> Db<'a> {
         let mark = reply.len();
         reply_or_error(reply, |reply| function(args.clone(), self, reply));
         // § The function saw a due key as missing. Its answer is thrown away, so no command can get this wrong.
-        if self.met_due_key {
+        if self.needs_log {
             return ReadOutcome::Due;
         }
         if self.work_bytes > LOCKED_BYTES_MAX {
@@ -126,7 +152,7 @@ impl<'a> Db<'a> {
         self.found.push(entry);
         // § An element's expiry follows a key's rules: only the log's stamp makes it absent.
         let due_count = collection.due_count(self.time.clock);
-        self.met_due_key |= due_count > 0 && due_count > collection.due_count(self.time.stamp);
+        self.needs_log |= due_count > 0 && due_count > collection.due_count(self.time.stamp);
         Ok(Some(collection).filter(|collection| !collection.is_empty()))
     }
 
@@ -247,7 +273,7 @@ impl<'a> Db<'a> {
             Lookup::Hit(entry) => Some(entry),
             Lookup::Miss => None,
             Lookup::Due => {
-                self.met_due_key = true;
+                self.needs_log = true;
                 None
             }
         }

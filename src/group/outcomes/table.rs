@@ -121,6 +121,11 @@ impl OutcomeTable {
         Reply::metered(protocol, self.room.clone())
     }
 
+    /// For a read's reply, which can still be an error.
+    pub(crate) fn new_refusable_reply(&self, protocol: Protocol) -> Reply {
+        Reply::metered(protocol, Arc::new(ReplyRoom::Refusable(self.room.ledger().clone())))
+    }
+
     /// Records a call's outcome. Call this while entry `index` is applied.
     pub fn record(&self, call: CallId, index: u64, stamp: Timestamp, outcome: CallOutcome) {
         let (mut state, cell) = (self.state.lock(), (call.origin, call.cell));

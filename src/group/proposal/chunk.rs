@@ -79,6 +79,8 @@ pub struct Chunk {
     pub(in crate::group) durable: bool,
     /// An op may follow the compaction rules of a time series.
     pub(in crate::group) follows_links: bool,
+    /// A ride-along read may take long under its locks.
+    pub(in crate::group) has_long_read: bool,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -186,6 +188,7 @@ impl Chunk {
             items: Vec::new(),
             durable: false,
             follows_links: false,
+            has_long_read: false,
             read_bytes: 0,
             requests: None,
             follows: None,
@@ -364,6 +367,7 @@ impl Chunk {
 
     pub fn push_targeted_read(&mut self, target: Target, args: OwnedArgs, marking: Marking) {
         self.read_bytes += args.args().iter().map(<[u8]>::len).sum::<usize>();
+        self.has_long_read |= target.looks_up_keys(&args.args());
         self.items.push(Item::Read { target, args, marking });
     }
 

@@ -56,6 +56,13 @@ impl Pending {
         entries.push_back(entry);
     }
 
+    /// Whether answering the own entry with this number may take long.
+    pub(in crate::group) fn has_long_read(&self, seq: u64) -> bool {
+        let entries = self.0.lock();
+        let entry = entries.iter().find(|entry| entry.seq == seq);
+        entry.is_some_and(|entry| entry.submissions.iter().any(|submission| submission.chunk.has_long_read))
+    }
+
     /// Rule (a): re-routes an entry that openraft did not append.
     pub fn never_appended(&self, leader: LeaderId, seq: u64) {
         let entry = {

@@ -59,6 +59,9 @@ pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
     if state.keyspace.has_much_garbage() || header.count > USUAL_OPS_MAX {
         return usize::MAX;
     }
+    if header.origin == state.origin && state.pending.has_long_read(header.seq) {
+        return usize::MAX;
+    }
     match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {
         // Looking up the keys of such an entry would itself take long.
         many if many > APPLIED_AT_ONCE => many,
@@ -419,6 +422,16 @@ impl<'a> EntryRun<'a> {
         let outcome;
         if target.row.has(Flag::Blocking) {
             (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
+        } else if target.looks_up_keys(&args.args()) {
+            // Its scratch memory can be large. A lack of that is the read's error, and does not close the connection.
+            let mut own = self.state.outcomes.new_refusable_reply(reply.protocol());
+            outcome = target.read(&args.args(), keyspace, database, time, &mut own)?;
+            if own.admit_scratch(own.len()) {
+                reply.append_raw(&own.into_bytes());
+            } else {
+                WireError::NoMemoryLeft.reply(reply);
+                return None;
+            }
         } else {
             outcome = target.read(&args.args(), keyspace, database, time, reply)?;
         }

@@ -37,6 +37,10 @@ const LATER_WORDS_MAX: usize = 256;
 const LISTED_PART: usize = 8;
 /// A write that returns more fills a batch by itself.
 const LISTED_ALONE_BYTES: usize = LISTED_PART * CHUNK_BYTES_MAX;
+/// The proposer bounds a chunk's memory on its worker, word by word. So each word of a write beyond the first so many
+/// adds this much to the chunk's size.
+const FREE_WORDS: usize = 64;
+const WORD_BYTES: usize = 24;
 /// The memory of more keys would leave the processor's cache before its turn.
 const WARMED_STEPS_MAX: usize = 128;
 
@@ -288,6 +292,7 @@ impl RequestBatch {
                     let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
                     let outcome = within_room(target.row, &args, pass.shared, pass.reply, run);
                     chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
+                    chunk_bytes += target.code().map_or(0, |_| words.saturating_sub(FREE_WORDS) * WORD_BYTES);
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {
@@ -581,7 +586,7 @@ pub fn read_from(
     reply: &mut Reply,
 ) -> LocalRead {
     let (start, before) = (reply.len(), reply.total_len());
-    let outcome = target.read(args, keyspace, database, time, reply);
+    let outcome = target.read_on_worker(args, keyspace, database, time, reply);
     let local = match outcome {
         Some(ReadOutcome::Done) if reply.total_len() - before > REPLY_BYTES_MAX => {
             reply.truncate(start);

@@ -169,3 +169,42 @@ fn the_longest_stretch_names_its_command_until_the_statistics_are_reset() {
         field(&say(client, "INFO stats"), "worker_stretch_command") != "command|docs"
     });
 }
+
+#[test]
+fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
+    let cluster = Cluster::start(3, &[PLAIN, &AT_EASE].concat());
+    let leader = &mut connect(&cluster.nodes[cluster.leader_of("absent")]);
+    run_script(leader, "for n = 1, 20000 do redis.call('RPUSH', 'k', n) end");
+    check(leader, &[("MSET w7 -2 w9 -1 v7 seven", "OK")]);
+    let applied = |client: &mut Connection| {
+        field(&say(client, "INFO"), "group_1").split(',').find(|pair| pair.starts_with("applied=")).unwrap().to_owned()
+    };
+    let (before, sort) = (applied(leader), "k BY w* LIMIT 0 3 GET # GET v*");
+    let sorted = say(leader, &format!("SORT_RO {sort}"));
+    eventually(LONG_WAIT, || "the read has left the worker".to_owned(), || applied(leader) != before);
+    assert_eq!(sorted, "7 seven 9 (nil) 1 (nil)");
+    for node in &cluster.nodes {
+        let client = &mut connect(node);
+        let replies =
+            say(client, &format!("SORT_RO {sort} ; SORT {sort} ; SORT_RO {sort} ; SORT_RO k BY w* LIMIT 1 1"));
+        assert_eq!(replies, format!("{sorted} ; {sorted} ; {sorted} ; 9"));
+    }
+}
+
+#[test]
+fn reads_that_keep_only_some_of_their_input_give_the_whole_answer() {
+    let cluster = Cluster::start(1, PLAIN);
+    let client = &mut connect(&cluster.nodes[0]);
+    let numbers: Vec<_> = (0..70_000).map(|number| (number * 7919 % 50_000).to_string()).collect();
+    assert_eq!(say(client, &format!("RPUSH k {}", numbers.join(" "))), "70000");
+    for options in ["LIMIT 5 20", "ALPHA DESC LIMIT 900 3 GET #", "LIMIT 0 0"] {
+        assert_eq!(say(client, &format!("SORT_RO k {options}")), say(client, &format!("SORT k {options}")));
+    }
+    let objects: Vec<_> = numbers[..5000].iter().map(|number| format!(r#"{{"n":{number}}}"#)).collect();
+    assert_eq!(say(client, &format!("JSON.SET j $ [{}]", objects.join(","))), "OK");
+    for path in ["$..n", "$[*].n", "$[?@.n>=0].n"] {
+        assert_eq!(say(client, &format!("JSON.GET j {path}")), format!("[{}]", numbers[..5000].join(",")));
+        assert_eq!(say(client, &format!("JSON.TYPE j {path}")), vec!["integer"; 5000].join(" "));
+    }
+    assert_eq!(say(client, "JSON.GET j ..n"), "0");
+}

@@ -12,7 +12,7 @@ pub(super) const LOOKED_UP_BYTES_MAX: usize = 1 << 30;
 /// What each value counts towards that limit beside its bytes.
 const VALUE_OVERHEAD_BYTES: usize = 16;
 /// Finding a key takes about as long as copying this many bytes.
-const LOOKUP_WORK_BYTES: usize = 256;
+pub(super) const LOOKUP_WORK_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pattern<'a> {

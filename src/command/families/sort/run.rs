@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use crate::command::errors::WireError;
 use crate::command::families::sort::order::{Order, Unsorted};
-use crate::command::families::sort::pattern::look_up;
+use crate::command::families::sort::pattern::{LOOKUP_WORK_BYTES, look_up};
 use crate::command::families::sort::peak::sort_peak;
 use crate::command::families::sort::request::{Request, Sorting, Store, check_patterns, destination_index};
 use crate::command::families::sort::texts::Texts;
-use crate::command::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View};
+use crate::command::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View, WORKER_WORK_BYTES_MAX};
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands, reply_or_error};
 use crate::keyspace::types::list::{End, List};
@@ -25,6 +25,8 @@ commands! { [Set SortedSet List Dangerous]
 }
 
 const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };
+/// A read with LIMIT takes at least this many elements before it drops those that it cannot need.
+const PRUNED_AT_ONCE_MIN: usize = 1 << 15;
 
 /// The value of the sorted key.
 pub(super) enum Source {
@@ -62,18 +64,15 @@ fn sort_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wir
     let request = Request::parse(args, Store::Refused)?;
     let source = Source::of(db.collection(request.key)?)?;
     let bytes_left = if request.forms_keys() {
-        READ_WORK_BYTES_MAX
+        if db.is_on_worker() { WORKER_WORK_BYTES_MAX } else { READ_WORK_BYTES_MAX }
     } else {
         db.work(source.copy_bytes(source.ranks(&request)).saturating_mul(1 + request.gets.len()))?;
         usize::MAX
     };
-    let (ranks, mut bytes) = (source.ranks(&request), 0);
-    if source.copy_bytes(ranks.clone()) <= bytes_left {
-        source.visit(ranks.clone(), End::Left, |element| bytes += element.len());
-        check_scratch(reply, Texts::peak_bytes(ranks.len(), bytes))?;
-    }
-    let mut view = BoundedRead { db, reply, bytes_left };
-    let unsorted = source.weigh(&request, &mut view)?;
+    let (ranks, mut view) = (source.ranks(&request), BoundedRead { db, reply, bytes_left });
+    let weighed_count = if matches!(request.sorting, Sorting::By(_)) { ranks.len() } else { 0 };
+    view.check_work(source.copy_bytes(ranks).saturating_add(weighed_count * LOOKUP_WORK_BYTES))?;
+    let unsorted = source.weigh_best(&request, &mut view)?;
     if request.gets.is_empty() {
         db.compute(unsorted.work_bytes(), reply, |reply| {
             reply_or_error(reply, |reply| {
@@ -131,6 +130,34 @@ impl Source {
             Sorting::ByElements | Sorting::Skipped => None,
         };
         Ok(Unsorted { elements, weights, order })
+    }
+
+    /// Like [`Self::weigh`], but asks for its memory, and drops the elements beyond LIMIT as it goes.
+    fn weigh_best(self, request: &Request<'_>, view: &mut BoundedRead<'_, '_>) -> Result<Unsorted, WireError> {
+        let (ranks, mut best) = (self.ranks(request), Texts::default());
+        let admit = |ranks: Range<usize>, beside: &Texts, view: &mut BoundedRead<'_, '_>| {
+            let mut bytes = beside.byte_count();
+            self.visit(ranks.clone(), End::Left, |element| bytes += element.len());
+            view.admit(|| Texts::peak_bytes(ranks.len() + beside.len(), bytes))
+        };
+        let count = request.order.kept(ranks.len()).end;
+        let step = (2 * count).max(PRUNED_AT_ONCE_MIN);
+        if request.sorting == Sorting::Skipped || request.forms_keys() || ranks.len() <= 2 * step {
+            admit(ranks, &best, view)?;
+            return self.weigh(request, view);
+        }
+        for start in ranks.clone().step_by(step) {
+            let part = start..ranks.end.min(start + step);
+            admit(part.clone(), &best, view)?;
+            view.compute(self.copy_bytes(part.clone()), || {
+                self.visit(part, End::Left, |element| best.push([element]))
+            })?;
+            let order = Some(Order { offset: 0, count, ..request.order });
+            let unsorted = Unsorted { elements: best, weights: None, order };
+            view.admit(|| unsorted.scratch_bytes())?;
+            best = view.compute(unsorted.work_bytes(), || unsorted.sort())??;
+        }
+        Ok(Unsorted { elements: best, weights: None, order: Some(request.order) })
     }
 
     /// The ranks of the elements that the request needs: all, unless it skips sorting.

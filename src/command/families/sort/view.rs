@@ -10,6 +10,8 @@ use crate::protocol::Reply;
 /// § The most work of a SORT_RO whose patterns form keys. A read cannot release its locks between two lookups, and the
 /// group's writes wait for those locks.
 pub const READ_WORK_BYTES_MAX: usize = 64 << 20;
+/// The part of that work which a worker tries by itself.
+pub const WORKER_WORK_BYTES_MAX: usize = 4 << 20;
 
 pub trait View {
     /// `None` also for a key of another type.
@@ -34,6 +36,16 @@ pub struct BoundedRead<'d, 'a> {
     pub db: &'d mut Db<'a>,
     pub reply: &'d mut Reply,
     pub bytes_left: usize,
+}
+
+impl BoundedRead<'_, '_> {
+    pub fn check_work(&mut self, bytes: usize) -> Result<(), WireError> {
+        if bytes <= self.bytes_left {
+            return Ok(());
+        }
+        self.db.leave_worker();
+        Err(SortError::TooLongForARead.into())
+    }
 }
 
 impl View for DbMut<'_, '_> {
@@ -68,7 +80,8 @@ impl View for BoundedRead<'_, '_> {
     }
 
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(SortError::TooLongForARead)?;
+        self.check_work(bytes)?;
+        self.bytes_left -= bytes;
         Ok(work())
     }
 
