@@ -83,8 +83,10 @@ READS = {
         LLEN k
         LINDEX k {r}; LRANGE k 0 -1
         LPOS k none; LPOS k none RANK -1 COUNT 0
-        SORT_RO k; SORT_RO k ALPHA LIMIT 0 1
-        SORT_RO k BY w* GET v*"""),
+        SORT_RO k
+        SORT_RO k ALPHA LIMIT 0 1
+        SORT_RO k BY nosort LIMIT 0 100000 GET v*
+        ! SORT_RO k BY w* GET v*"""),
     "set": Reads("""
         SCARD k
         SISMEMBER k a; SMISMEMBER k [{j}]; SMEMBERS k

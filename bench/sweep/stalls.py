@@ -27,6 +27,8 @@ SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 SETTLING_SECONDS = 1.5
 END = b"end of the load"
+FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "64gb"]
+BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000}
 
 
 @dataclass
@@ -100,23 +102,26 @@ def measure(line: str, request: bytes, nodes: list[Node], work: dict[str, str]) 
     return f"{stretch * 1000:.0f} | {seconds * 1000:.0f} | {outcome.reply_bytes // MB} | {peak_bytes // MB}", found
 
 
+def fill(port: int, name: str, size: int) -> None:
+    reads = READS[name]
+    setup = [encode(*reads.once.encode().split())] * bool(reads.once)
+    if errors := send(port, setup + expand(reads.setup or FAMILIES[name].setup, "bulk", size, BLOBS)):
+        sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
+
+
 def run_family(name: str, reads: Reads, options: argparse.Namespace) -> list[str]:
     lines = [line for line in reads.lines() if re.search(options.only, f"{name} {line}")]
     if not lines:
         return []
     size, findings = max(options.size // reads.size_divisor, BULK), []
-    blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000}
     with launcher() as launch:
-        flags = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "64gb"]
-        nodes = launch.kvorum(options.kvorum, options.port, options.nodes, flags)
-        setup = [encode(*reads.once.encode().split())] * bool(reads.once)
-        if errors := send(nodes[0].port, setup + expand(reads.setup or FAMILIES[name].setup, "bulk", size, blobs)):
-            sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
+        nodes = launch.kvorum(options.kvorum, options.port, options.nodes, FLAGS)
+        fill(nodes[0].port, name, size)
         leader = next(node for node in nodes if "role=leader" in cli(node.port, "info"))
         proxy, work = start_proxy(launch, options, leader), work_by_command(leader.port)
         for line in lines:
             # Each way has its own repetition, so that a load can name something new.
-            requests = expand(line.removeprefix("!"), "pair", size, blobs)
+            requests = expand(line.removeprefix("!"), "pair", size, BLOBS)
             for way, watched, request in zip(("leader", "proxy"), ([leader], [leader, proxy]), requests, strict=True):
                 cells, found = measure(line, request, watched, work)
                 row = f"| {name} | `{line}` | {way} | {cells} | {', '.join(found)} |"
