@@ -1,9 +1,9 @@
 //! Ports that no other test takes.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
@@ -15,37 +15,40 @@ const BLOCK_PORTS: u16 = 500;
 const HELD_PORTS_MAX: usize = 16;
 pub const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-/// The ports that no running test holds, the longest unused first.
-static UNHELD: LazyLock<Mutex<VecDeque<u16>>> =
-    LazyLock::new(|| Mutex::new((0..BLOCK_PORTS).map(|offset| block_of_ports() + offset).collect()));
+/// The ports of all running tests.
+static TAKEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
 
 thread_local! {
-    static HELD: RefCell<Held> = const { RefCell::new(Held(VecDeque::new())) };
+    static HELD: RefCell<Held> = const { RefCell::new(Held(Vec::new())) };
 }
 
 /// A test's latest ports. They stay its own until its thread ends, because a stopped node's port looks free.
-struct Held(VecDeque<u16>);
+struct Held(Vec<u16>);
 
 impl Drop for Held {
     fn drop(&mut self) {
-        UNHELD.lock().append(&mut self.0);
+        TAKEN.lock().retain(|port| !self.0.contains(port));
     }
 }
 
-/// Client ports below the ephemeral range, whose peer and HTTP ports are free too.
+/// Client ports below the ephemeral range, whose peer and HTTP ports are free too. They ascend, because founders are
+/// ranked by their addresses, and tests rely on the first node being the first founder.
 pub fn free_ports(count: usize) -> Vec<u16> {
-    let (mut ports, mut unheld) = (Vec::new(), UNHELD.lock());
-    while ports.len() < count {
-        let port = unheld.pop_front().expect("the running tests hold fewer ports than a block has");
-        if [port, port + PEER_OFFSET, port + HTTP_OFFSET].into_iter().all(is_free) {
-            ports.push(port);
-        } else {
-            unheld.push_back(port);
-        }
-    }
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let mut taken = TAKEN.lock();
+    let mut ports: Vec<u16> = (0..BLOCK_PORTS)
+        .map(|_| block_of_ports() + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS)
+        .filter(|port| {
+            !taken.contains(port) && [0, PEER_OFFSET, HTTP_OFFSET].iter().all(|offset| is_free(port + offset))
+        })
+        .take(count)
+        .collect();
+    assert_eq!(ports.len(), count, "too few ports are free");
+    ports.sort_unstable();
+    taken.extend(&ports);
     HELD.with_borrow_mut(|Held(held)| {
         held.extend(&ports);
-        unheld.extend(held.drain(..held.len().saturating_sub(HELD_PORTS_MAX)));
+        held.drain(..held.len().saturating_sub(HELD_PORTS_MAX)).for_each(|old| taken.retain(|port| *port != old));
     });
     ports
 }
