@@ -201,7 +201,8 @@ impl<'a, C: Content> Evaluation<'a, C> {
         let compare = |one: &Candidate<'_>, other: &Candidate<'_>| order.compare(&one.rank(), &other.rank());
         let listed_max = count + (count / 4).max(SPARE_CANDIDATES_MIN);
         let capacity = listed_max.min(ids.len() as usize);
-        self.meter.budget.memory.spend(capacity * size_of::<Candidate<'_>>())?;
+        // The least spare room is small and the same for every query, so a short page works on a full node.
+        self.meter.budget.memory.spend(capacity.min(count + count / 4) * size_of::<Candidate<'_>>())?;
         let mut best: Vec<Candidate<'a>> = Vec::with_capacity(capacity);
         // Once pruned, `best[count - 1]` is the worst candidate that can still be a row.
         let (mut is_pruned, mut bytes) = (false, 0);
