@@ -3,8 +3,9 @@
 //! `pipeline/replica_reads.rs` collects the reads, and has their replicas confirmed.
 
 use crate::keyspace::Time;
+use crate::server::batch::keyed_step::{LocalRead, read_from};
 use crate::server::batch::large_reads::within_room;
-use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, LocalRead, Pass, RequestBatch, Task, read_from};
+use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
 use crate::server::client::ReplyLocation;
 
 impl RequestBatch {

@@ -2,7 +2,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `request_batch`, `at_replicas` | one synchronous pass that answers reads and plans writes |
+//! | `request_batch`, `keyed_step`, `at_replicas` | one synchronous pass that answers reads and plans writes |
 //! | `completion` | waiting for commits, ReadIndex and leaders |
 //! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
 //! | `marking` | logging a forwarded batch so that its replies can be recovered |
@@ -13,6 +13,7 @@ mod at_replicas;
 mod completion;
 mod forwarding;
 mod hot_keys;
+mod keyed_step;
 mod large_reads;
 mod long_replies;
 mod marking;
