@@ -86,7 +86,7 @@ READS = {
         SORT_RO k
         SORT_RO k ALPHA LIMIT 0 1
         SORT_RO k BY nosort LIMIT 0 100000 GET v*
-        ! SORT_RO k BY w* GET v*"""),
+        SORT_RO k BY w* GET v*"""),
     "set": Reads("""
         SCARD k
         SISMEMBER k a; SMISMEMBER k [{j}]; SMEMBERS k
