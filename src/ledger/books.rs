@@ -208,6 +208,13 @@ impl Balance {
     pub fn last_room_bytes(&self) -> i64 {
         signed(self.limit_bytes - self.reserve_bytes / 2) - signed(self.charge_bytes)
     }
+
+    /// The same for a buffer of which `held_bytes` are in the charge already. § A node that is still starting has yet
+    /// to allocate what every node holds, so that is no room.
+    pub fn last_room_beside(&self, held_bytes: u64) -> i64 {
+        let charge_bytes = self.charge_bytes.saturating_sub(held_bytes).max(Lasting::default().bytes(self.limit_bytes));
+        Self { charge_bytes, ..*self }.last_room_bytes()
+    }
 }
 
 impl Books {

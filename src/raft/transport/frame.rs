@@ -17,6 +17,7 @@
 //!
 //! § A lagging follower has given no credit for the entries that it is sent. A large append that does not fit into the
 //! node's memory is read past, and refused. If it barely fits, its buffer is allocated once, because growing copies.
+//! The room is measured again at each fragment: a node that is starting, or another append, may have taken it since.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -315,6 +316,7 @@ impl FrameReader {
                 }
             };
             assembly.check(&header, total, frame.len() + missing)?;
+            assembly.skip_without_room(self.ledger.as_deref());
             assembly.reserve(frame.len() + missing);
             assembly.bytes.extend_from_slice(frame);
             if total.is_some() { OwnBody::Fragment } else { OwnBody::Last }
@@ -346,15 +348,35 @@ impl FrameReader {
 impl Assembly {
     fn open(header: Header, total: usize, ledger: Option<&Ledger>) -> Self {
         let mut assembly = Self { header, total, bytes: Vec::new(), skipped: None };
-        if let Some(ledger) = ledger.filter(|_| header.kind == Kind::Append && total > ASSEMBLY_BYTES_MIN) {
-            let left_bytes = ledger.measure().last_room_bytes() - signed(total as u64);
-            let is_tight = left_bytes < signed(2 * total.min(ASSEMBLY_DOUBLING_BYTES_MAX) as u64);
-            if left_bytes < 0 || (is_tight && assembly.bytes.try_reserve_exact(total).is_err()) {
-                ledger.note_awaited();
-                assembly.skipped = Some(0);
+        if let Some(ledger) = ledger.filter(|_| assembly.needs_room()) {
+            let copied_bytes = signed(2 * total.min(ASSEMBLY_DOUBLING_BYTES_MAX) as u64);
+            let spare_bytes = assembly.spare_bytes(ledger);
+            if spare_bytes < 0 || (spare_bytes < copied_bytes && assembly.bytes.try_reserve_exact(total).is_err()) {
+                assembly.skip(ledger);
             }
         }
         assembly
+    }
+
+    fn needs_room(&self) -> bool {
+        self.header.kind == Kind::Append && self.total > ASSEMBLY_BYTES_MIN && self.skipped.is_none()
+    }
+
+    /// The room that would be left after the rest of the message.
+    fn spare_bytes(&self, ledger: &Ledger) -> i64 {
+        let held_bytes = self.bytes.len() as u64;
+        ledger.measure().last_room_beside(held_bytes) - signed(self.total as u64)
+    }
+
+    fn skip_without_room(&mut self, ledger: Option<&Ledger>) {
+        if let Some(ledger) = ledger.filter(|ledger| self.needs_room() && self.spare_bytes(ledger) < 0) {
+            self.skip(ledger);
+        }
+    }
+
+    fn skip(&mut self, ledger: &Ledger) {
+        self.skipped = Some(std::mem::take(&mut self.bytes).len());
+        ledger.note_awaited();
     }
 
     /// Checks that a fragment of `piece` bytes continues this message. `total` is `None` for the last fragment.
@@ -425,6 +447,30 @@ mod tests {
 
     fn header(kind: Kind, group: u32) -> Header {
         Header { kind, group: GroupId(group), target: ReplicaId(7), request: 9 }
+    }
+
+    #[tokio::test]
+    async fn a_large_append_is_skipped_if_the_start_or_other_work_takes_its_room() {
+        // Of 64 MiB, 4 are never used, and every node comes to hold 8.
+        for (mib, taken_mib, is_kept) in [(3, 0, true), (3, 60, false), (56, 0, false)] {
+            let ledger = Arc::new(Ledger::new(64 << 20, None));
+            let mut reader = FrameReader { ledger: Some(ledger.clone()), ..FrameReader::default() };
+            let mut message = None;
+            for left_count in (0..(mib << 20) / FRAGMENT_BYTES_MAX).rev() {
+                let mut wire = BytesMut::new();
+                match left_count {
+                    0 => header(Kind::Append, 1).encode_whole(FRAGMENT_BYTES_MAX, &mut wire),
+                    _ => header(Kind::Append, 1).encode_fragment(FRAGMENT_BYTES_MAX, mib << 20, &mut wire),
+                }
+                wire.put_bytes(7, FRAGMENT_BYTES_MAX);
+                let mut stream = &wire[..];
+                while reader.fill(&mut stream).await.unwrap() > 0 {
+                    message = reader.next_message().unwrap();
+                }
+                ledger.note_size(taken_mib << 20, 0);
+            }
+            assert_eq!((message.is_some(), reader.skipped.is_empty()), (is_kept, is_kept), "{mib}, {taken_mib}");
+        }
     }
 
     #[tokio::test]

@@ -172,8 +172,10 @@ fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
 
 const ONE_GROUP: [&str; 6] = ["--threads", "2", "--groups", "1", "--log-bytes-max", "80mb"];
 
-fn await_shortage(node: &Node) {
-    eventually(LONG_WAIT, || node.log(), || node.ask_http("/readyz/node").contains("needs a limit of at least"));
+fn await_shortage(node: &mut Node) {
+    let is_short = || node.ask_http("/readyz/node").contains("needs a limit of at least");
+    eventually(LONG_WAIT, || node.log(), || is_short() || node.cgroup.as_ref().is_some_and(Cgroup::was_exceeded));
+    check_within_limit(node);
 }
 
 /// Empties the group, and logs enough for the leader to purge the entry that the follower has no memory for.
