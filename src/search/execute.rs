@@ -27,6 +27,8 @@ const ROW_BYTES_GUESS: usize = 4 * size_of::<Row>();
 const NEIGHBOUR_BYTES: usize = 64;
 /// Groups stop growing when all their keys have been seen, so an estimate is at most this many times what was needed.
 const EXTRAPOLATED_MAX: usize = 16;
+/// The work of loading a row or one of its fields, beside that of copying it.
+const ROW_STEPS: usize = 8;
 const PART_BYTES: &str = "bytes in the results of one group";
 
 /// A match that may become a row.
@@ -42,6 +44,16 @@ impl Candidate<'_> {
     fn rank(&self) -> Rank<'_> {
         Rank { key: self.key, score: self.score, sort_value: &self.sort_value, distance: self.distance }
     }
+}
+
+/// A match of a scan.
+pub(super) struct Match<'a> {
+    pub key: &'a [u8],
+    pub score: f64,
+    /// A value for each of the request's columns, which the visitor may take.
+    pub columns: &'a mut [Option<Bytes>],
+    /// The other fields, if the request loads all.
+    pub others: Vec<(Bytes, Bytes)>,
 }
 
 impl<C: Content> Index<C> {
@@ -108,14 +120,14 @@ impl<C: Content> Index<C> {
         Ok(part.finish())
     }
 
-    /// Hands the row of each match in `slots` to `visit`, in any order, and returns their number. The request has no
-    /// KNN clause. If `visit` needs more room, the error has an estimate for all matches.
+    /// Hands each match in `slots` to `visit`, in any order, and returns their number. The request has no KNN
+    /// clause. If `visit` needs more room, the error has an estimate for all matches.
     pub(super) fn scan(
         &self,
         request: &Request,
         slots: &SlotSet,
         budget: &Budget<'_>,
-        visit: &mut dyn FnMut(Row) -> Result<(), SearchError>,
+        visit: &mut dyn FnMut(Match<'_>) -> Result<(), SearchError>,
     ) -> Result<u64, SearchError> {
         let (query, meter) = (&request.query, &Meter::new(budget));
         self.check_filled(query.field_count())?;
@@ -123,11 +135,13 @@ impl<C: Content> Index<C> {
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
         let ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
         let scores = if request.has_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
+        let mut columns = Vec::new();
         for (position, id) in ids.iter().enumerate() {
-            let (key, sort_value) = (&self.documents.get(id).key, SortValue::Missing);
+            let key = &self.documents.get(id).key;
             let score = scores.as_ref().map_or(self.definition.score, |scores| scores[position]);
-            let candidate = Candidate { id, key, score, sort_value, distance: None };
-            match visit(evaluation.row(request, candidate, &Passing::new(budget.memory), &mut 0)?) {
+            meter.spend(ROW_STEPS + key.len() / 64)?;
+            let others = evaluation.load(request, id, &mut columns, &Passing::new(budget.memory), &mut 0)?;
+            match visit(Match { key, score, columns: &mut columns, others }) {
                 Err(SearchError::NeedsRoom(bytes)) => {
                     let factor = (ids.len() as usize).div_ceil(position + 1).min(EXTRAPOLATED_MAX);
                     return Err(SearchError::NeedsRoom(bytes * factor));
@@ -256,8 +270,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
         Ok(value.unwrap_or_default())
     }
 
-    /// Loads a row, and adds its size to `part_bytes`. The limit is checked after each column, since a request can name
-    /// one large value many times.
+    /// Loads a row, and adds its size to `part_bytes`.
     fn row(
         &self,
         request: &Request,
@@ -265,40 +278,52 @@ impl<'a, C: Content> Evaluation<'a, C> {
         memory: &dyn Allowance,
         part_bytes: &mut usize,
     ) -> Result<Row, SearchError> {
-        let Candidate { id, key, score, sort_value, distance } = candidate;
-        let content = &self.index.documents.get(id).content;
-        let mut row = Row {
-            key: Bytes::copy_from_slice(key),
-            score,
-            fields: Vec::with_capacity(request.columns.len()),
-            sort_value,
-            distance,
-        };
-        let mut count = |bytes: usize| {
-            *part_bytes += bytes;
-            memory.spend(bytes)?;
-            self.meter.spend(8 + bytes / 64)?;
-            check_limit(*part_bytes, PART_BYTES_MAX, PART_BYTES)
-        };
-        count(row.bytes())?;
+        let (Candidate { id, key, score, sort_value, distance }, mut columns) = (candidate, Vec::new());
+        let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
+        self.count(row.bytes(), memory, part_bytes)?;
+        row.fields = self.load(request, id, &mut columns, memory, part_bytes)?;
+        let named = request.columns.iter().zip(columns).filter_map(|(one, value)| Some((one.name.clone(), value?)));
+        row.fields.splice(..0, named);
+        Ok(row)
+    }
+
+    /// Fills `columns`, and returns the other fields. The limit is checked after each column, since a request can name
+    /// one large value many times.
+    fn load(
+        &self,
+        request: &Request,
+        id: u32,
+        columns: &mut Vec<Option<Bytes>>,
+        memory: &dyn Allowance,
+        part_bytes: &mut usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, SearchError> {
+        let document = self.index.documents.get(id);
+        columns.clear();
         for column in &request.columns {
             let value = match &column.source {
-                Source::Content(identifier) => content.shown(identifier, memory)?,
+                Source::Content(identifier) => document.content.shown(identifier, memory)?,
                 Source::Distance(clause) => self.distance(*clause, id).map(|distance| distance_text(distance).into()),
-                Source::Key => Some(row.key.clone()),
+                Source::Key => Some(Bytes::copy_from_slice(&document.key)),
             };
-            let field = value.map(|value| (column.name.clone(), value));
-            count(field.as_ref().map_or(0, Row::field_bytes))?;
-            row.fields.extend(field);
+            self.count(value.as_ref().map_or(0, |value| Row::field_bytes(&column.name, value)), memory, part_bytes)?;
+            columns.push(value);
         }
-        let column_count = row.fields.len();
-        memory.reserve(if request.loads_all { content.all_bytes() } else { 0 })?;
-        for field in if request.loads_all { content.all() } else { Vec::new() } {
-            if row.fields[..column_count].iter().all(|(name, _)| *name != field.0) {
-                count(Row::field_bytes(&field))?;
-                row.fields.push(field);
-            }
+        if !request.loads_all {
+            return Ok(Vec::new());
         }
-        Ok(row)
+        memory.reserve(document.content.all_bytes())?;
+        let mut others = document.content.all();
+        self.meter.spend(others.len() * columns.len() / 64)?;
+        let loaded = || request.columns.iter().zip(columns.iter()).filter(|(_, value)| value.is_some());
+        others.retain(|(name, _)| loaded().all(|(column, _)| column.name != *name));
+        others.iter().try_for_each(|(name, value)| self.count(Row::field_bytes(name, value), memory, part_bytes))?;
+        Ok(others)
+    }
+
+    fn count(&self, bytes: usize, memory: &dyn Allowance, part_bytes: &mut usize) -> Result<(), SearchError> {
+        *part_bytes += bytes;
+        memory.spend(bytes)?;
+        self.meter.spend(ROW_STEPS + bytes / 64)?;
+        check_limit(*part_bytes, PART_BYTES_MAX, PART_BYTES)
     }
 }

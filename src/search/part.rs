@@ -78,11 +78,11 @@ pub(super) struct Meter<'a> {
 impl Row {
     /// The row's memory, which is more than its encoded size.
     pub(crate) fn bytes(&self) -> usize {
-        let fields: usize = self.fields.iter().map(Self::field_bytes).sum();
+        let fields: usize = self.fields.iter().map(|(name, value)| Self::field_bytes(name, value)).sum();
         size_of::<Self>() + self.key.len() + self.sort_value.bytes() + fields
     }
 
-    pub(super) fn field_bytes((name, value): &(Bytes, Bytes)) -> usize {
+    pub(super) fn field_bytes(name: &[u8], value: &[u8]) -> usize {
         size_of::<(Bytes, Bytes)>() + name.len() + value.len()
     }
 }

@@ -7,7 +7,7 @@ use super::expression::Expression;
 use super::fold::{Fold, Rank};
 use super::group::Grouping;
 use super::limits::Meter;
-use super::table::Table;
+use super::table::{Record, Table};
 use super::value::Direction;
 use crate::search::scoring::Scorer;
 use crate::search::{Budget, Content, Index, Part, Request, SearchError};
@@ -74,12 +74,15 @@ impl Aggregation {
         budget: &Budget<'_>,
         note: &mut dyn FnMut(&[u8]),
     ) -> Result<Fold, SearchError> {
-        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader());
-        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
-        let match_count = index.scan(&self.request, slots, budget, &mut |mut row| {
-            note(&row.key);
-            let record = reader.record(&mut row, &mut meter)?;
-            fold.add(segment, (Rank { number: -row.score, key: row.key }, record), &mut meter)?;
+        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
+        let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
+        let uses_ranks = !matches!(segment.last(), Some(Stage::Group(grouping)) if !grouping.uses_ranks());
+        let match_count = index.scan(&self.request, slots, budget, &mut |found| {
+            note(found.key);
+            let key = if uses_ranks { Bytes::copy_from_slice(found.key) } else { Bytes::new() };
+            let rank = Rank { number: -found.score, key };
+            reader.read(found, &mut record, &mut meter)?;
+            fold.add(segment, (rank, &mut record), &mut meter)?;
             meter.end_row();
             if meter.kept_bytes() > room_bytes { Err(SearchError::NeedsRoom(meter.kept_bytes())) } else { Ok(()) }
         });
@@ -98,12 +101,12 @@ impl Aggregation {
 
     /// The result from rows. § `merged` must come from [`Request::merge`], which puts them in order.
     pub(crate) fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
-        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader());
-        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
+        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
+        let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
         fold.match_count = merged.total;
-        for (position, mut row) in merged.rows.into_iter().enumerate() {
-            let record = reader.record(&mut row, &mut meter)?;
-            fold.add(segment, (Rank::of_position(position), record), &mut meter)?;
+        for (position, row) in merged.rows.into_iter().enumerate() {
+            reader.read_row(row, &mut record, &mut meter)?;
+            fold.add(segment, (Rank::of_position(position), &mut record), &mut meter)?;
             meter.end_row();
         }
         self.finish(fold, meter)
@@ -124,8 +127,8 @@ impl Aggregation {
             };
             (segment, fold) = (next, Fold::default());
             meter.end_segment();
-            for (position, record) in records.into_iter().enumerate() {
-                fold.add(segment, (Rank::of_position(position), record), &mut meter)?;
+            for (position, mut record) in records.into_iter().enumerate() {
+                fold.add(segment, (Rank::of_position(position), &mut record), &mut meter)?;
                 meter.end_row();
             }
         }

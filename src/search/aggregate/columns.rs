@@ -2,6 +2,7 @@
 //!
 //! Every `LOAD` and `APPLY` makes a new column, even for a name that exists, so no stage overwrites a value.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -12,9 +13,10 @@ use super::table::Record;
 use super::value::{Value, parse_number};
 use crate::collections::CollectTree;
 use crate::search::error::echo;
+use crate::search::execute::Match;
 use crate::search::field::FieldKind;
 use crate::search::tokens::fold_case;
-use crate::search::{Definition, KeyType, Row, SearchError};
+use crate::search::{Definition, KeyType, Request, Row, SearchError};
 
 const KEY: &[u8] = b"__key";
 const SCORE: &[u8] = b"__score";
@@ -33,8 +35,13 @@ pub(super) struct Columns {
 pub(super) struct Reader<'a> {
     sources: &'a [Source],
     /// The names that are not among a record's other fields, with the columns that they fill.
-    columns: BTreeMap<&'a [u8], Vec<(usize, Reading)>>,
+    columns: BTreeMap<&'a [u8], Filled>,
+    /// The same for each column of the request, so that a scan looks up no names.
+    requested: Vec<(&'a Bytes, Option<Filled>)>,
 }
+
+/// The columns that one field fills.
+type Filled = Vec<(usize, Reading)>;
 
 #[derive(Debug, Clone)]
 enum Source {
@@ -126,15 +133,16 @@ impl Columns {
         self.sources.len()
     }
 
-    pub fn reader(&self) -> Reader<'_> {
-        let mut columns: BTreeMap<&[u8], Vec<(usize, Reading)>> =
+    pub fn reader<'a>(&'a self, request: &'a Request) -> Reader<'a> {
+        let mut columns: BTreeMap<&[u8], Filled> =
             self.properties.iter().map(|(name, _)| (&name[..], Vec::new())).collect_tree();
         for (column, source) in self.sources.iter().enumerate() {
             if let Source::Loaded(field, reading) | Source::Supplied(field, reading) = source {
                 columns.entry(field).or_default().push((column, *reading));
             }
         }
-        Reader { sources: &self.sources, columns }
+        let requested = request.columns.iter().map(|one| (&one.name, columns.get(&one.name[..]).cloned())).collect();
+        Reader { sources: &self.sources, columns, requested }
     }
 
     /// Makes `source` the source of all columns that read `name`, and shows it first.
@@ -167,42 +175,64 @@ impl Columns {
 }
 
 impl Reader<'_> {
-    /// Takes the row's fields.
-    pub fn record(&self, row: &mut Row, meter: &mut Meter<'_>) -> Result<Record, SearchError> {
+    pub fn read_row(&self, row: Row, record: &mut Record, meter: &mut Meter<'_>) -> Result<(), SearchError> {
         meter.step(row.bytes())?;
-        let start = |source: &Source| match source {
-            Source::Key => Value::Text(row.key.clone()),
-            Source::Score => Value::Number(row.score),
+        self.read(Match { key: &row.key, score: row.score, columns: &mut [], others: row.fields }, record, meter)
+    }
+
+    /// Replaces the contents of `record`, whose memory is used again.
+    pub fn read(&self, found: Match<'_>, record: &mut Record, meter: &mut Meter<'_>) -> Result<(), SearchError> {
+        let mut key = None;
+        record.other_fields.clear();
+        record.cells.clear();
+        record.cells.reserve_exact(self.sources.len());
+        record.cells.extend(self.sources.iter().map(|source| match source {
+            Source::Key => Value::Text(key.get_or_insert_with(|| Bytes::copy_from_slice(found.key)).clone()),
+            Source::Score => Value::Number(found.score),
             Source::Loaded(..) | Source::Supplied(..) | Source::Computed => Value::Missing,
-        };
-        let mut record = Record { cells: self.sources.iter().map(start).collect(), other_fields: Vec::new() };
-        for (name, mut text) in row.fields.drain(..) {
-            let Some(columns) = self.columns.get(&name[..]) else {
-                record.other_fields.push((name, text));
-                continue;
-            };
-            for (count, (column, reading)) in (1..).zip(columns) {
-                // A distance comes first, and hides a document's field of the same name.
-                if matches!(record.cells[*column], Value::Missing) {
-                    if matches!(reading, Reading::LowerCase) {
-                        meter.allocate(text.len())?;
-                    }
-                    meter.step(text.len())?;
-                    // The first clone of a value allocates.
-                    let text = if count == columns.len() { std::mem::take(&mut text) } else { text.clone() };
-                    record.cells[*column] = reading.value(text);
-                }
+        }));
+        for ((name, filled), text) in self.requested.iter().zip(found.columns) {
+            match (filled, text.take()) {
+                (Some(filled), Some(text)) => fill(&mut record.cells, filled, text, meter)?,
+                (None, Some(text)) => record.other_fields.push((Bytes::clone(name), text)),
+                (_, None) => (),
             }
         }
-        Ok(record)
+        for (name, text) in found.others {
+            match self.columns.get(&name[..]) {
+                Some(filled) => fill(&mut record.cells, filled, text, meter)?,
+                None => record.other_fields.push((name, text)),
+            }
+        }
+        Ok(())
     }
+}
+
+#[inline]
+fn fill(cells: &mut [Value], filled: &Filled, mut text: Bytes, meter: &mut Meter<'_>) -> Result<(), SearchError> {
+    for (count, (column, reading)) in (1..).zip(filled) {
+        // A distance comes first, and hides a document's field of the same name.
+        if matches!(cells[*column], Value::Missing) {
+            if matches!(reading, Reading::LowerCase) {
+                meter.allocate(text.len())?;
+            }
+            meter.step(text.len())?;
+            // The first clone of a value allocates.
+            let text = if count == filled.len() { std::mem::take(&mut text) } else { text.clone() };
+            cells[*column] = reading.value(text);
+        }
+    }
+    Ok(())
 }
 
 impl Reading {
     fn value(self, text: Bytes) -> Value {
         let number = match self {
             Self::Text => None,
-            Self::LowerCase => return Value::Text(fold_case(&text).into_owned().into()),
+            Self::LowerCase => match fold_case(&text) {
+                Cow::Owned(folded) => Some(Value::Text(folded.into())),
+                Cow::Borrowed(_) => None,
+            },
             Self::Number => parse_number(&text).map(Value::Number),
             Self::Distance => parse_number(&text).map(|number| Value::Number((number as f32).into())),
             Self::UntypedJson => serde_json::from_slice(&text).ok().map(|number| Value::Numeral(number, text.clone())),

@@ -60,10 +60,11 @@ impl Rank {
 }
 
 impl Fold {
+    /// Takes the record's contents if they are kept.
     pub(super) fn add(
         &mut self,
         segment: &[Stage],
-        (rank, mut record): (Rank, Record),
+        (rank, record): (Rank, &mut Record),
         meter: &mut Meter<'_>,
     ) -> Result<(), SearchError> {
         for stage in segment {
@@ -80,7 +81,7 @@ impl Fold {
                 Stage::Filter(_) | Stage::Arrange(_) => (),
             }
         }
-        self.keep(segment, (rank, record), meter)
+        self.keep(segment, (rank, std::mem::take(record)), meter)
     }
 
     /// `width` is the number of columns in the segment's rows.

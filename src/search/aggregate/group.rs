@@ -26,6 +26,12 @@ pub(super) struct Grouping {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Groups(BTreeMap<Vec<Value>, Vec<State>>);
 
+impl Grouping {
+    pub fn uses_ranks(&self) -> bool {
+        self.reducers.iter().any(|reducer| matches!(reducer, Reducer::FirstValue { .. }))
+    }
+}
+
 impl Groups {
     /// A row whose key has lists joins one group for each combination of their items.
     pub fn add(

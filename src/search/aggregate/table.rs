@@ -11,7 +11,7 @@ use crate::protocol::{Protocol, Reply};
 use crate::search::SearchError;
 use crate::search::reply::reply_results;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     /// One value for each column that has been loaded or computed.
     pub cells: Vec<Value>,

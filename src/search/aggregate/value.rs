@@ -137,7 +137,12 @@ impl Value {
 /// § The order for sorting and grouping is total, because the standard sort may panic otherwise. Unlike the comparison
 /// operators, it therefore converts no strings, and it puts NaN after all other numbers.
 impl Ord for Value {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        // The usual key of a group.
+        if let (Self::Text(left), Self::Text(right)) = (self, other) {
+            return left.cmp(right);
+        }
         self.rank().cmp(&other.rank()).then_with(|| match self {
             Self::Missing | Self::Null => Ordering::Equal,
             Self::Number(left) | Self::Numeral(left, _) => {
