@@ -18,11 +18,11 @@ from typing import TypeVar
 
 from comparison import options as compare_options
 from comparison.plot import draw
-from comparison.results import Results, latency_table, throughput_table
+from comparison.results import NODE_FIGURES, Results, latency_table, throughput_table
 from comparison.servers import NODES_MAX, Servers, start
 from comparison.suites import Load
 from comparison.tools import BullMq, Figures, KvorumLoad, RedisBenchmark, RunError
-from harness.programs import Program, build_kvorum, find, identify
+from harness.programs import Program, build_floor, build_kvorum, find, identify
 from systems import load_binary
 
 ATTEMPTS_MAX = 3
@@ -48,6 +48,8 @@ def choose_programs(options: argparse.Namespace) -> dict[str, Program]:
     for name, system in sorted(options.systems.items(), key=lambda item: item[1].program == "kvorum"):
         if system.program == "kvorum":
             programs[name] = identify(system.binary or options.kvorum or build_kvorum())
+        elif system.program == "floor":
+            programs[name] = identify(build_floor())
         else:
             programs[name] = find(system.program, getattr(options, system.program.replace("-", "_")))
     return programs
@@ -61,7 +63,7 @@ def run_once(tool: Tool, servers: Servers, load: Load) -> Figures:
     counters, cpu_seconds = servers.counters(load.counted), servers.cpu_seconds()
     figures = tool.run(servers, load)
     servers.settle()
-    cpu_seconds = servers.cpu_seconds() - cpu_seconds
+    cpu_seconds = [after - before for before, after in zip(cpu_seconds, servers.cpu_seconds(), strict=True)]
     counters = servers.counters(load.counted) - counters
     requests = counters.pop("requests", 0) or figures.get("requests", 0)
     if not load.needs_keys:
@@ -74,7 +76,12 @@ def run_once(tool: Tool, servers: Servers, load: Load) -> Figures:
         raise RunError(", ".join(f"{name} rose by {count}" for name, count in counters.items()))
     if not requests or not figures["rps"]:
         raise RunError("no request was answered")
-    return figures | {"requests": requests, "cpu_us": cpu_seconds * 1e6 / requests}
+    times = [seconds * 1e6 / requests for seconds in cpu_seconds]
+    figures = figures | {"requests": requests, "cpu_us": sum(times)}
+    if len(times) == len(NODE_FIGURES) and (leader := servers.leader()) is not None:
+        of_leader = times.pop(leader)
+        figures |= dict(zip(NODE_FIGURES, [of_leader, *sorted(times, reverse=True)], strict=True))
+    return figures
 
 
 def attempt(action: Callable[[], T], servers: Servers, what: str, results: Results) -> T:

@@ -98,8 +98,12 @@ def check(options: argparse.Namespace) -> None:
     for load in options.loads:
         if load.command not in COMMANDS[options.tool]:
             raise ValueError(f"--tool {options.tool} has no {load.command!r}, only {', '.join(COMMANDS[options.tool])}")
+        if "floor" in options.systems and load.command != "set":
+            raise ValueError("the floor serves only SET")
     if options.tool == "kvorum-load":
         return
+    if any(system.has_one_primary for system in options.systems.values()):
+        raise ValueError("the floor and a primary with replicas need --tool kvorum-load")
     if options.rate or any(system.after_pipeline for system in options.systems.values()):
         raise ValueError("a fixed rate or WAITAOF needs --tool kvorum-load")
     if all(system.nodes == 1 for system in options.systems.values()):

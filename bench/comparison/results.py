@@ -6,6 +6,9 @@ from harness.rounds import Spread, markdown, ratio, spread
 
 from comparison.tools import Figures
 
+# The processor time per request of each node, in a system of three with one leader.
+NODE_FIGURES = ("leader_cpu_us", "busier_follower_cpu_us", "other_follower_cpu_us")
+
 
 @dataclass
 class Results:
@@ -31,8 +34,11 @@ def throughput_table(results: Results) -> str:
         for system in systems:
             rate, cpu = (results.figure(load, system, name).median for name in ("rps", "cpu_us"))
             relative = "1" if system == results.baseline else str(results.ratio(load, system, "rps"))
-            rows.append([load, system, f"{rate:,.0f}", relative, f"{cpu:.2f}"])
-    return markdown(["Load", "System"], ["Requests/s", "Ratio (lowest to highest)", "CPU µs per request"], rows)
+            known = (name for name in NODE_FIGURES if all(name in run for run in systems[system]))
+            by_node = ", ".join(f"{results.figure(load, system, name).median:.1f}" for name in known)
+            rows.append([load, system, f"{rate:,.0f}", relative, f"{cpu:.2f}", by_node])
+    figures = ["Requests/s", "Ratio (lowest to highest)", "CPU µs per request", "Leader's, followers'"]
+    return markdown(["Load", "System"], figures, rows)
 
 
 def latency_table(results: Results) -> str:

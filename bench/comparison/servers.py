@@ -34,14 +34,21 @@ class Servers:
     # The share of a core that the servers use before their first load, for timers and heartbeats.
     resting_cores: float = 0
 
-    def cpu_seconds(self) -> float:
-        """User and system time, with that of the finished children that rewrote an append-only file."""
-        total = 0.0
+    def cpu_seconds(self) -> list[float]:
+        """Each node's user and system time, with that of the finished children that rewrote an append-only file."""
+        times = []
         for node in self.nodes:
-            total += node.cpu_seconds()
             with open(f"/proc/{node.process.pid}/stat") as stat:
-                total += sum(map(int, stat.read().rsplit(")", 1)[1].split()[13:15])) / os.sysconf("SC_CLK_TCK")
-        return total
+                ticks = sum(map(int, stat.read().rsplit(")", 1)[1].split()[13:15]))
+            times.append(node.cpu_seconds() + ticks / os.sysconf("SC_CLK_TCK"))
+        return times
+
+    def leader(self) -> int | None:
+        """The place among `nodes` of the one that takes all writes, if there is one."""
+        if not self.system.is_cluster:
+            return 0
+        owners = list(key_slots(self.ports[0]))
+        return self.ports.index(owners[0]) if len(owners) == 1 else None
 
     def counters(self, counted: tuple[str, ...]) -> Counter[str]:
         """The clients' `counted` commands as "requests". Every other counter is a fault that spoils a run."""
@@ -57,7 +64,7 @@ class Servers:
         return counters
 
     def flush(self) -> None:
-        for port in key_slots(self.ports[0]) if self.system.nodes > 1 else self.ports:
+        for port in key_slots(self.ports[0]) if self.system.is_cluster else self.ports[:1]:
             ask(port, "FLUSHALL")
 
     def settle(self) -> None:
@@ -67,6 +74,8 @@ class Servers:
 
     def is_caught_up(self) -> bool:
         """True if all copies of each log are at the same position, and no append-only file is being rewritten."""
+        if self.system.program == "floor":
+            return True
         positions = defaultdict(set)
         for fields in map(info, self.ports):
             if "1" in (fields["aof_rewrite_in_progress"], fields["aof_rewrite_scheduled"]):
@@ -82,9 +91,9 @@ class Servers:
         return self.busy_cores() <= 1.5 * self.resting_cores + IDLE_MARGIN_CORES
 
     def busy_cores(self) -> float:
-        before = self.cpu_seconds()
+        before = sum(self.cpu_seconds())
         time.sleep(IDLE_SECONDS)
-        return (self.cpu_seconds() - before) / IDLE_SECONDS
+        return (sum(self.cpu_seconds()) - before) / IDLE_SECONDS
 
 
 def start(system: System, binary: str, port: int, directory: str, stack: ExitStack) -> Servers:
@@ -93,6 +102,10 @@ def start(system: System, binary: str, port: int, directory: str, stack: ExitSta
     if system.program == "kvorum":
         nodes = launch.kvorum(binary, port, system.nodes, [*system.flags, "--http-port", "0"])
         wait_on(nodes, lambda: has_even_leaders(ports), "spread their leaders")
+    elif system.program == "floor":
+        nodes, ports = launch.floor(binary, port), ports[:1]
+    elif system.has_one_primary:
+        nodes = launch.valkey_primary(binary, port, system.nodes, [*system.flags, *CLUSTER_FLAGS])
     elif system.nodes > 1:
         nodes = launch.valkey_cluster(binary, port, system.nodes, [*system.flags, *CLUSTER_FLAGS])
     else:

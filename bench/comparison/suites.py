@@ -19,6 +19,12 @@ class System:
     binary: str | None = None
     # A command that clients send at the end of each pipeline, and that does not count as a request.
     after_pipeline: str = ""
+    # The first node takes all writes, and there is no slot map.
+    has_one_primary: bool = False
+
+    @property
+    def is_cluster(self) -> bool:
+        return self.nodes > 1 and not self.has_one_primary
 
 
 SYSTEMS = {
@@ -28,6 +34,8 @@ SYSTEMS = {
     "kvorum-16-groups": System("Kvorum, 16 groups", "kvorum", 3, ("--groups", "16")),
     "kvorum-single": System("One Kvorum node", "kvorum", 1),
     "kvorum-single-memory": System("One Kvorum node, memory", "kvorum", 1, ("--storage", "memory")),
+    "floor": System("Floor", "floor", 3, has_one_primary=True),
+    "valkey-replicas": System("Valkey with two replicas", "valkey-server", 3, NO_DISK, has_one_primary=True),
     "valkey": System("Valkey Cluster, no disk", "valkey-server", 9, NO_DISK),
     "valkey-fsync": System("Valkey Cluster, fsync always", "valkey-server", 9, FSYNC_ALWAYS),
     "valkey-waitaof": System("Valkey Cluster, WAITAOF", "valkey-server", 9, FSYNC_ALWAYS, None, "WAITAOF 1 1 0"),
@@ -62,6 +70,12 @@ SUITES = {
         keys=1_000_000,
     ),
     "durable": Suite("kvorum,valkey-waitaof", "valkey-waitaof", "set:1,set:16"),
+    "floor": Suite(
+        "kvorum-1-group,floor,valkey-replicas",
+        "floor",
+        "set:1@1,set:1@8,set:1,set:16,set:1:10kb,set:1:100kb",
+        seconds=2,
+    ),
     "lone": Suite(
         "kvorum-single-memory,valkey-single",
         "valkey-single",

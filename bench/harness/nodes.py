@@ -83,10 +83,13 @@ class Launcher:
         return Path(self.directory, str(port))
 
     def spawn(self, command: list[str], port: int, host: str = LOOPBACK) -> Node:
+        return self.run([*command, "--bind", host, "--port", str(port)], port, host)
+
+    def run(self, command: list[str], port: int, host: str = LOOPBACK) -> Node:
         # A benchmark would reconfigure and fill a server that it found at the port.
         if host == LOOPBACK and not is_free(port):
             sys.exit(f"bench: cannot use port {port}; choose other ports with --port")
-        node = Node([*command, "--bind", host, "--port", str(port)], host, port, self.place(port))
+        node = Node(command, host, port, self.place(port))
         self.stack.callback(node.kill)
         return node
 
@@ -112,6 +115,21 @@ class Launcher:
         node = self.spawn([binary, "--dir", str(self.place(port)), "--save", "", *flags], port)
         wait_on([node], lambda: bool(ask(port, "PING")), "answer")
         return node
+
+    def floor(self, binary: str, port: int) -> list[Node]:
+        """The leader of bench/floor and its two followers, which serve no clients."""
+        followers = [self.run([binary, str(self.place(own)), str(own)], own) for own in (port + 1, port + 2)]
+        nodes = [self.run([binary, str(self.place(port)), *map(str, range(port, port + 3))], port), *followers]
+        wait_on(nodes, lambda: bool(ask(port, "INFO")), "answer")
+        return nodes
+
+    def valkey_primary(self, binary: str, port: int, count: int, flags: Sequence[str] = ()) -> list[Node]:
+        """A primary and its replicas, in no cluster."""
+        nodes = [self.valkey(binary, port, [*flags, "--repl-diskless-sync-delay", "0"])]
+        flags = [*flags, "--replicaof", LOOPBACK, str(port)]
+        nodes += [self.valkey(binary, own, flags) for own in range(port + 1, port + count)]
+        wait_on(nodes, lambda: ask(port, "INFO replication").count("state=online") == count - 1, "connect the replicas")
+        return nodes
 
     def valkey_cluster(self, binary: str, port: int, count: int, flags: Sequence[str] = ()) -> list[Node]:
         """Valkey or Redis on consecutive ports. The first three are primaries, and the others their replicas."""

@@ -49,3 +49,10 @@ def find(name: str, given: str | None) -> Program:
 def build_kvorum() -> str:
     subprocess.run(["cargo", "build", "--release", "--locked"], cwd=ROOT, check=True)
     return os.path.join(ROOT, os.environ.get("CARGO_TARGET_DIR", "target"), "release", "kvorum")
+
+
+def build_floor() -> str:
+    target = os.path.join(ROOT, os.environ.get("CARGO_TARGET_DIR", "target"), "load")
+    command = ["cargo", "build", "--release", "--locked", "--quiet", "--target-dir", target]
+    subprocess.run(command, cwd=os.path.join(ROOT, "bench", "floor"), check=True)
+    return os.path.join(target, "release", "kvorum-floor")
