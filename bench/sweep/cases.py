@@ -5,6 +5,7 @@ a count of elements. A part in square brackets stands for 1,000 copies, with `{j
 `{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
 its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
 DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
+A part in double square brackets stands for n / 10 copies, the same in each repetition.
 A literal brace is written twice, and four times in a part that is copied.
 """
 

@@ -64,6 +64,8 @@ def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> l
 
     def request(line: str, number: int) -> bytes:
         copies = range((number - 1) * BULK + 1, number * BULK + 1)
+        many = range(1, size // 10 + 1)
+        line = re.sub(r"(?<= )\[\[(.*?)\]\]", lambda part: " ".join(fill(part[1], copy) for copy in many), line)
         line = re.sub(r"(?<= )\[(.*?)\]", lambda part: " ".join(fill(part[1], copy) for copy in copies), line)
         return encode(*(blobs.get(word) or word.replace(b"~", b" ") for word in fill(line, number).encode().split()))
 

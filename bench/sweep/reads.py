@@ -29,6 +29,9 @@ READS = {
     "keys": Reads("""
         GET k1; MGET [k{j}]; EXISTS [k{j}]; TOUCH [k{j}]; TYPE k1; STRLEN k1; DBSIZE; RANDOMKEY
         TTL k1; PTTL k1; EXPIRETIME k1; PEXPIRETIME k1; OBJECT ENCODING k1; OBJECT REFCOUNT k1; OBJECT IDLETIME k1
+        MGET [[k{j}]]; EXISTS [[k{j}]]; TOUCH [[k{j}]]
+        WATCH [[k{j}]]; MGET [[k{j}]]; UNWATCH
+        SUBSCRIBE [[c{j}]]; UNSUBSCRIBE
         KEYS *
         KEYS *none*
         SCAN 0 COUNT {n}

@@ -4,9 +4,9 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::families::sort_lookup_option;
 use crate::command::parse::Argv;
-use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, plan_arguments};
+use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
 use crate::keyspace::{Keyspace, Time};
-use crate::protocol::{Args, Reply};
+use crate::protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
 use crate::slot::KeySlot;
 
 /// A command and the place of its keys.
@@ -85,10 +85,17 @@ impl Target {
         self.read_view(args, (keyspace, database), time, reply, |db| db.on_worker()).map(|(outcome, _)| outcome)
     }
 
-    /// Whether the read finds further keys as it goes. It cannot work on clones, and so may hold its locks for long.
+    /// Whether the read has many keys, or finds further ones as it goes. It cannot work on clones then.
     #[inline]
-    pub(crate) fn looks_up_keys(&self, args: &Args<'_>) -> bool {
-        self.row.check_reach.is_some() && sort_lookup_option(args).is_some()
+    pub(crate) fn may_lock_for_long(&self, args: &Args<'_>) -> bool {
+        self.has_many_keys(args) || (self.row.check_reach.is_some() && sort_lookup_option(args).is_some())
+    }
+
+    /// § Such a read is answered in log order. On whatever thread it held its locks otherwise, apply would wait for
+    /// them on the worker that sends the group's heartbeats.
+    #[inline]
+    pub(crate) fn has_many_keys(&self, args: &Args<'_>) -> bool {
+        args.len() > WORKER_WORD_COUNT_MAX && keys_of(self.row, args).nth(WORKER_WORD_COUNT_MAX).is_some()
     }
 
     fn read_view(

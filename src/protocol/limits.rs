@@ -25,6 +25,8 @@ pub const REQUEST_BYTES_MAX: usize = u32::MAX as usize;
 /// Room for words that a reader and its `Requests` keep between turns; more is given back, or one huge MSET would cost
 /// its connection 8 MiB for ever.
 pub const KEPT_WORD_COUNT_MAX: usize = 16 * 1024;
+/// The most words, keys or channels that a worker handles in one step. Each takes up to a microsecond.
+pub(crate) const WORKER_WORD_COUNT_MAX: usize = 16 * 1024;
 
 /// Limits that the configuration sets.
 #[derive(Debug, Clone, Copy)]

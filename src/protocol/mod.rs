@@ -12,6 +12,7 @@ mod request;
 pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
 pub use integer::{IntegerText, parse_integer};
+pub(crate) use limits::WORKER_WORD_COUNT_MAX;
 pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits, STRING_BYTES_MAX};
 pub use numbers::double_text;
 pub(crate) use reply::ReplyMeter;

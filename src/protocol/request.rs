@@ -13,7 +13,7 @@ use crate::protocol::inline;
 use crate::protocol::limits::{
     KEPT_WORD_COUNT_MAX, LINE_BYTES_MAX, NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED, ProtocolError, REQUEST_BYTES_MAX,
     REQUEST_BYTES_MAX_UNAUTHENTICATED, ReadLimits, WORD_BYTES_MAX_UNAUTHENTICATED, WORD_COUNT_MAX,
-    WORD_COUNT_MAX_UNAUTHENTICATED,
+    WORD_COUNT_MAX_UNAUTHENTICATED, WORKER_WORD_COUNT_MAX,
 };
 
 /// Requests decoded from one read buffer; offsets are from its start. Reused from turn to turn.
@@ -52,6 +52,16 @@ impl Requests {
         let ranges = &self.ranges[first as usize..self.ends[index].0 as usize];
         let inline = !self.inline.is_empty() && self.inline.binary_search(&(index as u32)).is_ok();
         Args::new(if inline { &self.unquoted } else { bytes }, ranges)
+    }
+
+    pub(crate) fn word_counts(&self) -> impl Iterator<Item = usize> {
+        self.ends.iter().scan(0, |start, (end, _)| Some((end - std::mem::replace(start, *end)) as usize))
+    }
+
+    /// Whether one of them has too many words for a worker.
+    #[inline]
+    pub(crate) fn has_wide(&self) -> bool {
+        self.ranges.len() > WORKER_WORD_COUNT_MAX && self.word_counts().any(|count| count > WORKER_WORD_COUNT_MAX)
     }
 
     /// The byte just past request `index`.

@@ -1,7 +1,9 @@
-//! Tasks: `spawn` starts them, and `stretch` measures how long each keeps its worker.
+//! Tasks: `spawn` starts them, `stretch` measures how long each keeps its worker, and `aside` lets one leave it.
 
+mod aside;
 mod spawn;
 mod stretch;
 
+pub(crate) use aside::{Place, movable, move_to};
 pub(crate) use spawn::{Spawn, drop_elsewhere, spawn, spawn_blocking, spawn_on};
 pub(crate) use stretch::{Stretch, longest_stretch, name_command, recent_stretch_time, reset_longest_stretch};

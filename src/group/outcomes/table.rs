@@ -122,8 +122,8 @@ impl OutcomeTable {
     }
 
     /// For a read's reply, which can still be an error.
-    pub(crate) fn new_refusable_reply(&self, protocol: Protocol) -> Reply {
-        Reply::metered(protocol, Arc::new(ReplyRoom::Refusable(self.room.ledger().clone())))
+    pub(crate) fn refusable_room(&self) -> Arc<ReplyRoom> {
+        Arc::new(ReplyRoom::Refusable(self.room.ledger().clone()))
     }
 
     /// Records a call's outcome. Call this while entry `index` is applied.

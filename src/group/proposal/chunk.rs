@@ -367,7 +367,7 @@ impl Chunk {
 
     pub fn push_targeted_read(&mut self, target: Target, args: OwnedArgs, marking: Marking) {
         self.read_bytes += args.args().iter().map(<[u8]>::len).sum::<usize>();
-        self.has_long_read |= target.looks_up_keys(&args.args());
+        self.has_long_read |= target.may_lock_for_long(&args.args());
         self.items.push(Item::Read { target, args, marking });
     }
 

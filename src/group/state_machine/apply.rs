@@ -422,16 +422,17 @@ impl<'a> EntryRun<'a> {
         let outcome;
         if target.row.has(Flag::Blocking) {
             (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
-        } else if target.looks_up_keys(&args.args()) {
-            // Its scratch memory can be large. A lack of that is the read's error, and does not close the connection.
-            let mut own = self.state.outcomes.new_refusable_reply(reply.protocol());
-            outcome = target.read(&args.args(), keyspace, database, time, &mut own)?;
-            if own.admit_scratch(own.len()) {
-                reply.append_raw(&own.into_bytes());
-            } else {
+        } else if target.may_lock_for_long(&args.args()) {
+            // It can take much memory. A lack of that is the read's error, and does not close the connection.
+            let (start, usual) = (reply.len(), reply.meter().filter(|_| !reply.is_discarded())?);
+            reply.set_meter(self.state.outcomes.refusable_room());
+            let read = target.read(&args.args(), keyspace, database, time, reply);
+            let has_room = reply.end_meter(start);
+            if !has_room {
                 WireError::NoMemoryLeft.reply(reply);
-                return None;
             }
+            reply.set_meter(usual);
+            outcome = read.filter(|_| has_room)?;
         } else {
             outcome = target.read(&args.args(), keyspace, database, time, reply)?;
         }

@@ -25,6 +25,9 @@ impl RequestBatch {
             };
             let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
             let read = group.read_confirmed(*confirmation, |keyspace, time| {
+                if target.has_many_keys(&args) {
+                    return LocalRead::Due;
+                }
                 within_room(target.row, &args, pass.shared, pass.reply, |reply| {
                     read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
                 })

@@ -122,6 +122,10 @@ pub fn run_keyed<'g>(
             if load.logs_reads || (!load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
                 return ride_along(keyed, load);
             }
+            // A full disk takes no entry, and so no apply waits for the read.
+            if keyed.target.has_many_keys(&keyed.args) && !group.refuses_expiry() {
+                return ride_along(keyed, load);
+            }
             if !lease.take(group) {
                 return KeyedOutcome::Pending;
             }

@@ -13,7 +13,7 @@ use crate::cluster::{Address, GroupId, NodeId};
 use crate::command::{AclError, Row};
 use crate::group::CallTicket;
 use crate::keyspace::Marking;
-use crate::protocol::{Args, Protocol};
+use crate::protocol::{Args, Protocol, WORKER_WORD_COUNT_MAX};
 use crate::raft::Channel;
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
@@ -181,6 +181,13 @@ impl Session {
     /// § To be called for every refused request: an open transaction must not run without it.
     pub fn abort_transaction(&mut self) {
         self.transaction.iter_mut().for_each(Transaction::abort);
+    }
+
+    /// Whether it has more watches and subscriptions than a worker may end in one step.
+    #[inline]
+    pub(crate) fn holds_many_names(&self) -> bool {
+        let watched_count = self.watched.as_deref().map_or(0, Watched::key_count);
+        watched_count + self.client.subscription_counts().iter().sum::<usize>() > WORKER_WORD_COUNT_MAX
     }
 
     /// The memory of the open transaction and the watched keys.

@@ -138,6 +138,10 @@ impl Watched {
         self.count
     }
 
+    pub(crate) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// The watches of a remote session, for one attempt at its EXEC.
     pub fn share(&self) -> Self {
         let Self { count, key_slot, has_several_slots, .. } = *self;

@@ -31,6 +31,7 @@ use crate::server::net::{handshake, size_limits};
 use crate::server::pipeline::Pipeline;
 use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, RequestGrant, Shared, Signal};
 use crate::server::stats::Verdict;
+use crate::task::{self, Place};
 
 /// Requests of one pipeline; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;
@@ -56,7 +57,7 @@ const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Serves one client until either side ends it.
 pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
-    serve_registered(accepted, Registered { client, shared }, password_needed).await;
+    task::movable(Box::pin(serve_registered(accepted, Registered { client, shared }, password_needed))).await;
 }
 
 pub(super) async fn serve_registered(accepted: Accepted, registered: Registered, password_needed: bool) {
@@ -86,6 +87,9 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
     };
     // A broken connection is the client's affair; nobody is left to tell.
     let _ = connection.run().await;
+    if connection.session.holds_many_names() {
+        task::move_to(Place::Aside).await;
+    }
     let (meets, is_kept) = (connection.session.meets.take(), connection.is_kept);
     drop(connection);
     if let Some(address) = meets {
@@ -445,6 +449,12 @@ impl Connection<'_> {
         if self.grant.is_held() {
             self.grant.settle();
         }
+        // UNWATCH, EXEC, UNSUBSCRIBE and the others that end all of those names have a single word.
+        let is_long = self.requests.has_wide()
+            || (self.session.holds_many_names() && self.requests.word_counts().any(|count| count == 1));
+        if is_long {
+            task::move_to(Place::Aside).await;
+        }
         let pipeline = Pipeline {
             shared: self.shared,
             session: &mut self.session,
@@ -455,12 +465,16 @@ impl Connection<'_> {
         };
         // Poll the pipeline first, so that a pipeline that never waits skips the check for a kill. Dropping the
         // pipeline abandons its replies, but only those ops that are not proposed yet.
-        tokio::select! {
+        let flow = tokio::select! {
             biased;
             flow = pipeline.run() => flow,
             () = client.killed() => Ok(Flow::Close),
             never = self.input.read_ahead(self.shared) => match never {},
+        };
+        if is_long {
+            task::move_to(Place::Worker).await;
         }
+        flow
     }
 
     /// Answers a request that does not reach the pipeline. CLIENT REPLY applies as to any other.

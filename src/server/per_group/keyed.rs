@@ -12,7 +12,7 @@ use crate::command::op::OpWriter;
 use crate::command::{self, Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
 use crate::group::{Chunk, ChunkOutcome, Group, NoLeader};
 use crate::keyspace::{Marking, Time};
-use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
+use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use crate::server::client::{Session, compute_reply};
 use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
@@ -191,6 +191,9 @@ async fn read(
         // § A tracked key is registered before it is read.
         cueing.iter().flat_map(|cueing| cueing.cues(target.row, args, database)).for_each(|cue| group.report_cue(cue));
         let mut reply = Reply::new(protocol);
+        if target.has_many_keys(args) && !group.refuses_expiry() {
+            return (None, reply);
+        }
         reply.set_meter(shared.clients.budget.room.replies.clone());
         let outcome = target.read(args, group.keyspace(), database, Time { marking, ..group.time() }, &mut reply);
         if !reply.end_meter(0) {
@@ -217,15 +220,28 @@ async fn read(
                 chunk.push_silent(OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
             }
         }
-        // A transaction is being applied to one of the buckets, or a slot has just left. The log's order decides.
+        // The keys are many, a transaction is being applied to one, or a slot has just left. The log's order decides.
         (None, _) => (),
     }
     chunk.push_targeted_read(target, OwnedArgs::copy(args), marking);
     // A read has no effect, so it may be repeated whatever became of it.
     match submit(session, group, chunk).await.map_err(|_| Failure::NotDone)? {
         (_, Some(job)) => compute(shared, session, job).await,
-        (reply, None) => Ok(reply),
+        (replies, None) => {
+            let bytes = replies.total_len_of(&(0..replies.bytes().len()));
+            let _grant = session.client.account.admit(bytes, 1).await.ok_or(WireError::NoMemoryLeft)?;
+            Ok(filled_in(replies))
+        }
     }
+}
+
+fn filled_in(mut replies: Replies) -> BytesMut {
+    replies.take_whole().unwrap_or_else(|| {
+        let all = 0..replies.bytes().len();
+        let mut reply = BytesMut::with_capacity(replies.total_len_of(&all));
+        replies.append_to(&mut reply, all);
+        reply
+    })
 }
 
 /// Finishes a long read where it blocks nobody.
@@ -245,7 +261,7 @@ pub(super) async fn submit_write(
     slots: &SlotSet,
 ) -> Result<BytesMut, Failure> {
     chunk.mark(session.ticket, || postcard::to_stdvec(slots).expect("plain data encodes").into());
-    submit(session, group, chunk).await.map(|(reply, _)| reply)
+    submit(session, group, chunk).await.map(|(replies, _)| filled_in(replies))
 }
 
 /// Proposes a chunk that has one answered item, and returns that item's reply, or the job that will write it.
@@ -253,7 +269,7 @@ async fn submit(
     session: &mut Session,
     group: &Group,
     mut chunk: Chunk,
-) -> Result<(BytesMut, Option<Box<Job>>), Failure> {
+) -> Result<(Replies, Option<Box<Job>>), Failure> {
     chunk.follows = session.answered_by(group.id());
     chunk.trace = session.sampler.trace_chunk();
     match group.submit(chunk).await {
@@ -261,9 +277,7 @@ async fn submit(
         ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),
         ChunkOutcome::Replied { entry, replies, mut jobs, .. } => {
             session.note_answer(group.id(), entry);
-            let mut reply = BytesMut::new();
-            replies.append_to(&mut reply, 0..replies.bytes().len());
-            Ok((reply, jobs.pop().map(|job| job.job)))
+            Ok((replies, jobs.pop().map(|job| job.job)))
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => {
             Err(Failure::NotDone)

@@ -33,6 +33,7 @@ use crate::server::leader::{
 use crate::server::per_group::answer_for_group;
 use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
 use crate::slot::KeySlot;
+use crate::task::{self, Place};
 
 /// The unannounced calls of all origins may take this part of the working room.
 const UNANNOUNCED_PART: u64 = 16;
@@ -62,7 +63,7 @@ struct Counted<'a>(&'a Shared, Arc<Client>);
 pub async fn serve(channel: Channel, shared: Arc<Shared>) {
     if shared.replication.replicas.ledger().admits_connection().await {
         // Boxed, so that a session which waits is small.
-        Box::pin(serve_admitted(channel, shared)).await;
+        task::movable(Box::pin(serve_admitted(channel, shared))).await;
     }
 }
 
@@ -87,8 +88,19 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended::<CallHead, _>) {
         remote.session.sampler.begin_pipeline();
         let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.grant.is_held();
-        if remote.answer(head, terms.unwrap_or_default(), &mut commands, data).await.is_none() {
-            return;
+        // A transaction may have too many commands to be read on a worker.
+        if read_commands(if head.call.is_evaluated() { &[] } else { &data }, &mut commands).is_none() {
+            break;
+        }
+        let is_long = commands.has_wide() || (matches!(head.call, Call::Unwatch) && remote.session.holds_many_names());
+        if is_long {
+            task::move_to(Place::Aside).await;
+        }
+        if remote.answer(head, terms.unwrap_or_default(), &commands, data).await.is_none() {
+            break;
+        }
+        if is_long {
+            task::move_to(Place::Worker).await;
         }
         if !is_announcement && remote.grant.is_held() {
             remote.grant.finish(0);
@@ -98,13 +110,16 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         if let Some(outgoing) = remote.outgoing.take()
             && Box::pin(outgoing.serve(&mut remote.channel, &mut remote.session)).await.is_none()
         {
-            return;
+            break;
         }
         remote.session.client.account.release_replies();
         // An eviction may have crossed the last pull.
         if remote.session.client.is_killed() {
-            return;
+            break;
         }
+    }
+    if remote.session.holds_many_names() {
+        task::move_to(Place::Aside).await;
     }
 }
 
@@ -117,7 +132,7 @@ impl Drop for Counted<'_> {
 
 impl RemoteSession<'_> {
     /// `None` ends the session: the call is damaged, or was a backup.
-    async fn answer(&mut self, head: CallHead, terms: Terms, commands: &mut Requests, data: Bytes) -> Option<()> {
+    async fn answer(&mut self, head: CallHead, terms: Terms, commands: &Requests, data: Bytes) -> Option<()> {
         let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         (self.session.protocol, self.session.database, self.session.tracking) =
             (protocol, head.database, head.tracking);
@@ -139,8 +154,6 @@ impl RemoteSession<'_> {
         if data.len() >= LARGE_BYTES_MIN {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
-        // A transaction may have too many commands to be read on a worker.
-        read_commands(if head.call.is_evaluated() { &[] } else { &data }, commands)?;
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
         let is_unannounced = data.len() >= LARGE_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
         let lacks_room = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;

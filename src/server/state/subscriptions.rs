@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::collections::SortedMap;
 use crate::command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
@@ -25,7 +25,9 @@ use crate::slot::{KeySlot, Slot};
 
 /// The longest channel name or pattern.
 pub const NAME_BYTES_MAX: usize = 64 << 10;
-/// Subscriptions of one connection. They all end in one step when the connection does.
+/// Names that are added or removed before others get a turn at the registry's lock.
+const NAMES_AT_ONCE: usize = 1024;
+/// Subscriptions of one connection.
 const CLIENT_SUBSCRIPTIONS_MAX: usize = 250_000;
 /// Distinct patterns on a node. Every message is matched against each.
 const PATTERNS_MAX: usize = 65_536;
@@ -116,9 +118,16 @@ impl Subscriptions {
     ) -> Result<(), PubsubError> {
         let mut registry = self.registry.write();
         registry.check_room(client, kind, names)?;
-        for name in names {
-            registry.add(client, kind, name);
-            self.confirm(client, kind, kind.subscribe_word(), Some(name), &mut confirm);
+        for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
+            if number > 0 {
+                RwLockWriteGuard::bump(&mut registry);
+                // Another client may have taken the node's room meanwhile.
+                registry.check_room(client, kind, names)?;
+            }
+            for name in names {
+                registry.add(client, kind, name);
+                self.confirm(client, kind, kind.subscribe_word(), Some(name), &mut confirm);
+            }
         }
         Ok(())
     }
@@ -127,9 +136,12 @@ impl Subscriptions {
     pub fn unsubscribe(&self, client: &Client, kind: SubscriptionKind, names: &[&[u8]], mut confirm: Confirm<'_>) {
         let mut registry = self.registry.write();
         let all = if names.is_empty() { registry.names_of(client, kind) } else { Vec::new() };
-        for name in names.iter().copied().chain(all.iter().map(|name| &name[..])) {
+        for (count, name) in (1..).zip(names.iter().copied().chain(all.iter().map(|name| &name[..]))) {
             registry.remove(client, kind, name);
             self.confirm(client, kind, kind.unsubscribe_word(), Some(name), &mut confirm);
+            if count % NAMES_AT_ONCE == 0 {
+                RwLockWriteGuard::bump(&mut registry);
+            }
         }
         if names.is_empty() && all.is_empty() {
             self.confirm(client, kind, kind.unsubscribe_word(), None, &mut confirm);
@@ -141,7 +153,10 @@ impl Subscriptions {
         if client.is_subscriber() {
             let mut registry = self.registry.write();
             for kind in SubscriptionKind::ALL {
-                registry.names_of(client, kind).iter().for_each(|name| registry.remove(client, kind, name));
+                for names in registry.names_of(client, kind).chunks(NAMES_AT_ONCE) {
+                    names.iter().for_each(|name| registry.remove(client, kind, name));
+                    RwLockWriteGuard::bump(&mut registry);
+                }
             }
         }
     }

@@ -14,6 +14,11 @@ fn figure(connection: &mut Connection, name: &str) -> f64 {
     field(&say(connection, "INFO"), name).parse().expect("a number")
 }
 
+fn applied(client: &mut Connection) -> String {
+    let info = say(client, "INFO");
+    field(&info, "group_1").split(',').find(|pair| pair.starts_with("applied=")).expect("a replica").to_owned()
+}
+
 fn run_script(connection: &mut Connection, script: &str) {
     assert_eq!(connection.call(&["EVAL", script, "1", "k"]).expect("answers").text(), "(nil)");
 }
@@ -176,9 +181,6 @@ fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
     let leader = &mut connect(&cluster.nodes[cluster.leader_of("absent")]);
     run_script(leader, "for n = 1, 20000 do redis.call('RPUSH', 'k', n) end");
     check(leader, &[("MSET w7 -2 w9 -1 v7 seven", "OK")]);
-    let applied = |client: &mut Connection| {
-        field(&say(client, "INFO"), "group_1").split(',').find(|pair| pair.starts_with("applied=")).unwrap().to_owned()
-    };
     let (before, sort) = (applied(leader), "k BY w* LIMIT 0 3 GET # GET v*");
     let sorted = say(leader, &format!("SORT_RO {sort}"));
     eventually(LONG_WAIT, || "the read has left the worker".to_owned(), || applied(leader) != before);
@@ -188,6 +190,50 @@ fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
         let replies =
             say(client, &format!("SORT_RO {sort} ; SORT {sort} ; SORT_RO {sort} ; SORT_RO k BY w* LIMIT 1 1"));
         assert_eq!(replies, format!("{sorted} ; {sorted} ; {sorted} ; 9"));
+    }
+}
+
+/// The names k1 to k`count`.
+fn many_names(count: usize) -> String {
+    (1..=count).map(|number| format!(" k{number}")).collect()
+}
+
+#[test]
+fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
+    let (keys, large) = (many_names(40_000), "v".repeat(20_000));
+    for groups in ["1", "2"] {
+        let cluster = Cluster::start(3, &[PLAIN, &AT_EASE, &["--groups", groups]].concat());
+        for node in &cluster.nodes {
+            let client = &mut connect(node);
+            check(client, &[(&format!("MSET k1 old k2 {large}"), "OK")]);
+            let replies = say(client, &format!("MGET{keys} ; SET k3 new ; EXISTS{keys} ; DEL{keys} ; GET k1"));
+            let expected = format!("old {large}{} ; OK ; 3 ; 3 ; (nil)", " (nil)".repeat(39_998));
+            assert!(replies == expected, "{groups} groups: {replies:.100}");
+            let before = applied(client);
+            assert_eq!(say(client, &format!("EXISTS{keys}")), "0");
+            eventually(LONG_WAIT, || "the read has taken an entry".to_owned(), || applied(client) != before);
+        }
+    }
+}
+
+#[test]
+fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
+    let (cluster, names) = (Cluster::start(3, &[PLAIN, &AT_EASE].concat()), many_names(20_000));
+    for node in &cluster.nodes {
+        let [mut client, mut other] = [(); 2].map(|()| connect(node));
+        for (ending, result) in [("PING", "(nil)"), ("UNWATCH", "OK")] {
+            assert_eq!(say(&mut client, &format!("WATCH{names}")), "OK");
+            check(&mut other, &[("SET k20000 v", "OK")]);
+            say(&mut client, ending);
+            assert_eq!(say(&mut client, "MULTI ; SET a b ; EXEC"), format!("OK ; QUEUED ; {result}"));
+        }
+        assert_eq!(say(&mut client, &format!("SUBSCRIBE{names}")), "subscribe k1 1");
+        (2..=20_000)
+            .for_each(|count| assert_eq!(client.receive().unwrap().text(), format!("subscribe k{count} {count}")));
+        say(&mut other, "PUBLISH k20000 news");
+        assert_eq!(client.receive().unwrap().text(), "message k20000 news");
+        drop(client);
+        eventually(LONG_WAIT, || node.log(), || figure(&mut other, "pubsub_channels") == 0.0);
     }
 }
 
