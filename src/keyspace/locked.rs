@@ -18,7 +18,7 @@ use crate::keyspace::terms::{Applied, Position, SlotState};
 use crate::slot::KeySlot;
 
 /// How often a read that waits for a lock checks whether the holder has turned out to be a bulk write.
-const LOCK_POLL: Duration = Duration::from_micros(500);
+pub(super) const LOCK_POLL: Duration = Duration::from_micros(500);
 
 /// An op's buckets under their write locks.
 #[derive(Debug)]
@@ -85,12 +85,22 @@ impl Keyspace {
         self.is_in_bulk_write.store(true, Relaxed);
     }
 
+    /// Whether an entry is being applied that may lock all buckets for a second, as a DEL of a million keys does.
+    #[inline]
+    pub(crate) fn is_in_wide_entry(&self) -> bool {
+        self.is_in_wide_entry.load(Relaxed)
+    }
+
+    pub(crate) fn set_in_wide_entry(&self, is_in: bool) {
+        self.is_in_wide_entry.store(is_in, Relaxed);
+    }
+
     /// The bucket under its read lock; `None` if clients may not read it now.
     #[inline]
     pub(super) fn lock_for_client(&self, key_slot: KeySlot) -> Option<RwLockReadGuard<'_, Bucket>> {
         let lock = &self.cells[key_slot.index()].bucket;
         let mut guard = lock.try_read();
-        while guard.is_none() && !self.is_in_bulk_write.load(Relaxed) {
+        while guard.is_none() && !self.is_in_bulk_write.load(Relaxed) && !self.is_in_wide_entry() {
             guard = lock.try_read_for(LOCK_POLL);
         }
         guard.filter(|bucket| bucket.is_readable())
@@ -157,5 +167,23 @@ fn index_of(key: &[u8], key_slots: &[KeySlot]) -> usize {
     match key_slots {
         [_] => 0,
         _ => key_slots.binary_search(&KeySlot::of_key(key)).expect("a command names the key slots of all its keys"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::{DefragmentCursor, HashSecret, Relocation};
+
+    #[test]
+    fn neither_a_read_nor_defragmentation_waits_for_a_wide_entry() {
+        let (keyspace, key_slots) = (Keyspace::new(HashSecret([1; 4])), [0, 1].map(|at| KeySlot::new(at).unwrap()));
+        key_slots.iter().for_each(|key_slot| keyspace.set_state(key_slot.slot(), SlotState::Owned));
+        keyspace.set_in_wide_entry(true);
+        let applied = keyspace.apply_together(&key_slots[..1], Position { index: 1, op: 0 }, |_| {
+            assert!(keyspace.defragment(&mut DefragmentCursor::default(), &mut Relocation::default()));
+            key_slots.map(|key_slot| keyspace.read_isolated(key_slot, 0, |_| ()).is_some())
+        });
+        assert!(matches!(applied, Applied::Done([false, true])));
     }
 }

@@ -36,6 +36,8 @@ pub struct Keyspace {
     moving_bytes: AtomicI64,
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
+    /// See [`Self::is_in_wide_entry`].
+    pub(super) is_in_wide_entry: AtomicBool,
     /// See [`Self::spare_bytes`].
     spare_bytes: AtomicU64,
     pub(super) is_expiry_suspended: AtomicBool,
@@ -98,6 +100,7 @@ impl Keyspace {
             bytes: AtomicI64::new(0),
             moving_bytes: AtomicI64::new(0),
             is_in_bulk_write: AtomicBool::new(false),
+            is_in_wide_entry: AtomicBool::new(false),
             spare_bytes: AtomicU64::new(u64::MAX),
             is_expiry_suspended: AtomicBool::new(false),
             computed_bytes: AtomicU64::new(0),

@@ -77,6 +77,9 @@ impl Proposer {
                 round.refuse_stray_calls(&mut submissions);
                 // A step gives `None` when the leadership has ended or is being handed over.
                 async {
+                    if self.state.keyspace.is_in_wide_entry() {
+                        Box::pin(round.while_leading(self.state.await_wide_entry())).await?;
+                    }
                     self.following.propose_fenced(&mut round, &mut submissions).await?;
                     self.evaluator.propose_requests(&mut round, &mut self.admission, &mut submissions).await?;
                     let load = self.admission.admit(&mut round, &mut submissions).await?;

@@ -90,6 +90,11 @@ impl Group {
         self.state.replica
     }
 
+    /// Call this before a read that waits for its buckets' locks.
+    pub(crate) async fn await_wide_entry(&self) {
+        self.state.await_wide_entry().await;
+    }
+
     pub fn keyspace(&self) -> &Keyspace {
         &self.state.keyspace
     }

@@ -204,6 +204,7 @@ impl Upkeep {
 
     /// Proposes the deletion of due keys, and returns true if there may be more. § Only a logged op deletes a due key.
     async fn expire(&self, resume: &mut KeySlot) -> bool {
+        self.group.await_wide_entry().await;
         let clock = self.group.time().clock;
         let mut due = Vec::new();
         self.group.keyspace().collect_due_keys(clock, DUE_KEYS_MAX, resume, &mut due);

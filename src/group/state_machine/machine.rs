@@ -17,7 +17,10 @@ use crate::group::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore}
 use crate::planted::{self, Bug};
 use crate::raft::log::{Committed, GroupLog, ReplicaMarks};
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
-use crate::raft::{LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, failpoints};
+use crate::raft::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, failpoints};
+
+/// An entry with much extra work is *wide* from this size on, at which it can name about 50,000 keys.
+const WIDE_BYTES_MIN: usize = 512 << 10;
 
 pub type GroupRaft = openraft::Raft<TypeConfig, GroupMachine>;
 
@@ -34,6 +37,27 @@ pub struct GroupMachine {
 pub enum SnapshotBuilder {
     File(Box<GroupSnapshotBuilder>),
     Live(Box<GroupSnapshot>, GroupLog),
+}
+
+impl GroupState {
+    /// § A task on a worker calls this before it takes buckets' locks, and does not yield in between. Otherwise the
+    /// worker would sleep on a lock until the wide entry ends, and send no heartbeat.
+    pub(crate) async fn await_wide_entry(&self) {
+        if self.keyspace.is_in_wide_entry() {
+            drop(Box::pin(self.apply_turn.acquire()).await);
+        }
+    }
+}
+
+/// Applies a long entry on another thread. The caller holds the turn to apply.
+async fn apply_elsewhere(state: &Arc<GroupState>, entry: Entry) -> io::Result<usize> {
+    let is_wide = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.len() >= WIDE_BYTES_MIN);
+    let shared = state.clone();
+    state.marks.iter().for_each(ReplicaMarks::expect_long_entry);
+    state.keyspace.set_in_wide_entry(is_wide);
+    let applied = blocking(move || apply_entry(&shared, &entry)).await;
+    state.keyspace.set_in_wide_entry(false);
+    applied?
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -121,9 +145,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
                 0
             } else if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
-                let state = self.state.clone();
-                state.marks.iter().for_each(ReplicaMarks::expect_long_entry);
-                blocking(move || apply_entry(&state, &entry)).await??
+                Box::pin(apply_elsewhere(&self.state, entry)).await?
             } else {
                 apply_entry(&self.state, &entry)? + extra_ops
             };

@@ -3,6 +3,7 @@
 //! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
 //! that are written during a pass may be visited twice or not at all.
 
+use crate::keyspace::locked::LOCK_POLL;
 use crate::keyspace::memory::relocation::{Relocation, STEP_BYTES};
 use crate::keyspace::storage::{Bucket, INDEXED};
 use crate::keyspace::store::Keyspace;
@@ -32,8 +33,10 @@ impl Keyspace {
     pub fn defragment(&self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
         relocation.begin_step();
         while let Some(cell) = self.cells.get(cursor.key_slot) {
+            // § A long read or write on another thread must not hold up this worker.
+            let Some(mut bucket) = cell.bucket.try_write_for(LOCK_POLL) else { return true };
             let mut is_done = true;
-            cell.bucket.write().for_each_database(|database| {
+            bucket.for_each_database(|database| {
                 if is_done && database.database >= cursor.database {
                     if database.database > cursor.database {
                         *cursor = DefragmentCursor::at(cursor.key_slot, database.database, 0);

@@ -103,7 +103,11 @@ impl Reports {
         }
         for (group, hints) in hints {
             let Some(group) = self.replicas.group(group) else { continue };
+            // Hints are not worth a long wait for locks.
             for some in hints.chunks(HINTS_AT_ONCE) {
+                if group.keyspace().is_in_wide_entry() {
+                    break;
+                }
                 group.keyspace().apply_hints(some);
                 tokio::task::yield_now().await;
             }

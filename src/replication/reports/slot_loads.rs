@@ -84,6 +84,7 @@ impl Reports {
         for group in self.replicas.led_groups() {
             let owned: Vec<Slot> = Slot::all().filter(|slot| group.keyspace().owns(*slot)).collect();
             for slots in owned.chunks(SLOTS_AT_ONCE) {
+                group.await_wide_entry().await;
                 for slot in slots {
                     let (_, bytes) = group.keyspace().slot_size(*slot);
                     let requests = self.routes.slot_requests();

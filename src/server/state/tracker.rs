@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::cluster::NodeId;
 use crate::collections::CollectTree;
@@ -30,6 +30,8 @@ use crate::task;
 
 /// The most keys that are evicted one by one at a time. A table that is further beyond its limit is emptied.
 const EVICTIONS_MAX: usize = 10_000;
+/// Keys of one read that are added before others get a turn at the lock.
+const KEYS_AT_ONCE: usize = 1024;
 /// A table with more keys is freed on another thread.
 const FREED_IN_PLACE_KEYS_MAX: usize = 10_000;
 
@@ -219,7 +221,13 @@ impl Tracker {
         for observation in observations {
             match observation {
                 Observation::Read { client, keys } if state.clients.contains_key(&client) => {
-                    keys.into_iter().for_each(|key| state.keys.add(key, client));
+                    for (count, key) in (1..).zip(keys) {
+                        state.keys.add(key, client);
+                        // The prefixes of noted broadcasts must stay until those are sent.
+                        if count % KEYS_AT_ONCE == 0 && broadcasts.is_empty() {
+                            MutexGuard::bump(&mut state);
+                        }
+                    }
                 }
                 Observation::Changed { change: Change::Key { event, key, .. }, author } if event.is_modification() => {
                     let author = author_of(event, author);
