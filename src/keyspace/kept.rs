@@ -86,6 +86,10 @@ impl KeptRecord {
         self.record.collection(hasher)
     }
 
+    pub fn warm(&self) {
+        self.record.warm();
+    }
+
     /// The fields of a small hash, read in place. `None` for any other value.
     pub fn small_fields(&self) -> Option<impl Iterator<Item = Field<'_>>> {
         let (shape, elements) = self.record.packed()?;

@@ -15,6 +15,9 @@ pub(crate) trait Content: Send + Sync + 'static {
         Ok(self.value(identifier))
     }
 
+    /// Prefetches what reading a field will need.
+    fn warm(&self) {}
+
     /// About the most memory that [`Self::all`] allocates.
     fn all_bytes(&self) -> usize {
         0

@@ -107,6 +107,7 @@ pub(super) fn echo(word: &[u8]) -> String {
     word.iter().take(ECHO_BYTES_MAX).map(|&byte| if byte.is_ascii_control() { ' ' } else { byte_char(byte) }).collect()
 }
 
+#[inline]
 pub(super) fn check_limit(count: usize, max: usize, what: &'static str) -> Result<(), SearchError> {
     if count > max { Err(SearchError::Limit { what, max }) } else { Ok(()) }
 }

@@ -29,6 +29,8 @@ const NEIGHBOUR_BYTES: usize = 64;
 const EXTRAPOLATED_MAX: usize = 16;
 /// The work of loading a row or one of its fields, beside that of copying it.
 const ROW_STEPS: usize = 8;
+/// How many documents ahead a scan prefetches.
+const WARMED_AHEAD: usize = 4;
 const PART_BYTES: &str = "bytes in the results of one group";
 
 /// A match that may become a row.
@@ -135,8 +137,11 @@ impl<C: Content> Index<C> {
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
         let ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
         let scores = if request.has_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
-        let mut columns = Vec::new();
+        let (mut columns, mut ahead) = (Vec::new(), ids.iter().skip(WARMED_AHEAD));
         for (position, id) in ids.iter().enumerate() {
+            if let Some(later) = ahead.next() {
+                self.documents.get(later).content.warm();
+            }
             let key = &self.documents.get(id).key;
             let score = scores.as_ref().map_or(self.definition.score, |scores| scores[position]);
             meter.spend(ROW_STEPS + key.len() / 64)?;
@@ -320,6 +325,7 @@ impl<'a, C: Content> Evaluation<'a, C> {
         Ok(others)
     }
 
+    #[inline]
     fn count(&self, bytes: usize, memory: &dyn Allowance, part_bytes: &mut usize) -> Result<(), SearchError> {
         *part_bytes += bytes;
         memory.spend(bytes)?;

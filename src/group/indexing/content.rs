@@ -132,6 +132,10 @@ impl Content for KeyContent {
         self.ledger.reader.value(self.collection(), identifier, memory)
     }
 
+    fn warm(&self) {
+        self.record.warm();
+    }
+
     fn all_bytes(&self) -> usize {
         3 * self.record.memory_bytes() + self.ledger.reader.listing_bytes(self.collection())
     }

@@ -2,7 +2,7 @@
 
 use super::expression::Expression;
 use super::limits::{EXPRESSION_BYTES, EXPRESSION_DEPTH, Meter};
-use super::value::{Value, number_text};
+use super::value::{Value, number_text, parse_number};
 use crate::search::{Budget, SearchError};
 
 fn shown(value: &Value) -> String {
@@ -187,5 +187,15 @@ fn numbers_are_printed_with_twelve_digits() {
         (f64::NEG_INFINITY, "-inf"),
     ] {
         assert_eq!(number_text(number), text);
+    }
+}
+
+#[test]
+fn numbers_are_read_as_the_standard_library_reads_them() {
+    let mut dice = crate::keyspace::Dice::new(84);
+    for _ in 0..50_000 {
+        let text: String =
+            (0..dice.below(19)).map(|_| char::from(b"01234567890123456789..-e"[dice.below(24)])).collect();
+        assert_eq!(parse_number(text.as_bytes()).map(f64::to_bits), text.parse().ok().map(f64::to_bits), "{text}");
     }
 }

@@ -1,6 +1,5 @@
 //! `GROUPBY`. Groups come out in the order of their keys; `reducer.rs` has what is kept for each.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -40,6 +39,11 @@ impl Groups {
         row: (&Rank, &[Value]),
         meter: &mut Meter<'_>,
     ) -> Result<(), SearchError> {
+        if let [column] = grouping.key_columns[..]
+            && let key @ [_] = row.1[column].items()
+        {
+            return self.add_to(grouping, key, row, meter);
+        }
         let choices = grouping.key_columns.iter().map(|column| match row.1[*column].items() {
             [] => &[Value::Null],
             items => items,
@@ -47,23 +51,29 @@ impl Groups {
         let combination_count = choices.clone().fold(1, |count: usize, items| count.saturating_mul(items.len()));
         GROUPS.check(combination_count)?;
         for mut combination in 0..combination_count {
-            let mut chosen = choices.clone().map(|items| {
+            let chosen = choices.clone().map(|items| {
                 let index = combination % items.len();
                 combination /= items.len();
-                &items[index..=index]
+                items[index].clone()
             });
-            let key = match grouping.key_columns.len() {
-                1 => Cow::Borrowed(chosen.next().expect("there is one column")),
-                _ => chosen.flatten().cloned().collect(),
-            };
-            meter.step(key.iter().map(Value::bytes).sum())?;
-            let states = match self.0.get_mut(&key[..]) {
-                Some(states) => states,
-                None => self.begin(grouping, key.iter().map(Value::or_null).collect(), meter)?,
-            };
-            grouping.reducers.iter().zip(states).try_for_each(|(reducer, state)| reducer.add(state, row, meter))?;
+            self.add_to(grouping, &chosen.collect::<Vec<_>>(), row, meter)?;
         }
         Ok(())
+    }
+
+    fn add_to(
+        &mut self,
+        grouping: &Grouping,
+        key: &[Value],
+        row: (&Rank, &[Value]),
+        meter: &mut Meter<'_>,
+    ) -> Result<(), SearchError> {
+        meter.step(key.iter().map(Value::bytes).sum())?;
+        let states = match self.0.get_mut(key) {
+            Some(states) => states,
+            None => self.begin(grouping, key.iter().map(Value::or_null).collect(), meter)?,
+        };
+        grouping.reducers.iter().zip(states).try_for_each(|(reducer, state)| reducer.add(state, row, meter))
     }
 
     pub fn merge(&mut self, grouping: &Grouping, other: Self, meter: &mut Meter<'_>) -> Result<(), SearchError> {

@@ -12,6 +12,8 @@ use crate::search::error::echo;
 
 /// Redis prints the fractions in aggregates with this many significant digits.
 const DIGITS: i32 = 12;
+/// A double holds every integer of so many digits.
+const SHORT_BYTES_MAX: usize = 15;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Value {
@@ -139,10 +141,16 @@ impl Value {
 impl Ord for Value {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        // The usual key of a group.
-        if let (Self::Text(left), Self::Text(right)) = (self, other) {
-            return left.cmp(right);
+        match (self, other) {
+            // The usual key of a group, for which a call of `memcmp` costs more than the comparison.
+            (Self::Text(left), Self::Text(right)) if left.len() <= SHORT_BYTES_MAX => left.iter().cmp(right.iter()),
+            (_, _) => self.compare(other),
         }
+    }
+}
+
+impl Value {
+    fn compare(&self, other: &Self) -> Ordering {
         self.rank().cmp(&other.rank()).then_with(|| match self {
             Self::Missing | Self::Null => Ordering::Equal,
             Self::Number(left) | Self::Numeral(left, _) => {
@@ -201,7 +209,23 @@ fn read_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[Value]>
 }
 
 pub(super) fn parse_number(text: &[u8]) -> Option<f64> {
-    std::str::from_utf8(text).ok()?.trim_ascii_start().parse().ok()
+    parse_short_decimal(text).or_else(|| std::str::from_utf8(text).ok()?.trim_ascii_start().parse().ok())
+}
+
+/// Digits with at most one point behind the first. Both sides of the division are exact, so it is the only rounding.
+fn parse_short_decimal(text: &[u8]) -> Option<f64> {
+    if text.len() > SHORT_BYTES_MAX || !text.first()?.is_ascii_digit() {
+        return None;
+    }
+    let (mut digits, mut divisor) = (0_i64, 0_i64);
+    for byte in text {
+        match byte {
+            b'0'..=b'9' => (digits, divisor) = (10 * digits + i64::from(byte - b'0'), 10 * divisor),
+            b'.' if divisor == 0 => divisor = 1,
+            _ => return None,
+        }
+    }
+    Some(digits as f64 / divisor.max(1) as f64)
 }
 
 /// Prints integers in full, and other numbers like C's `%.12g`.
