@@ -57,6 +57,9 @@ class Servers:
             for name, value in fields.items():
                 if name.removeprefix("cmdstat_") in counted and fields["role"] == "master":
                     counters["requests"] += subfield(value, "calls")
+                elif name == "cmdstat_cluster|slots" and not self.system.is_cluster:
+                    # This refusal is how bench/load learns that there is no cluster.
+                    counters["errorstat_ERR"] -= subfield(value, "failed_calls")
                 elif name.startswith("errorstat_"):
                     counters[name] += subfield(value, "count")
                 elif name in ("keyspace_misses", "sync_full"):
