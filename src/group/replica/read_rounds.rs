@@ -16,6 +16,10 @@ use crate::planted::{self, Bug};
 const REFRESH_FOR: Duration = Duration::from_secs(10);
 /// The least pause before a round that no read waits for.
 const REFRESH_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The allowance for the slewing of the leader's clock, as a part of a confirmation's age. It shortens the times to
+/// live that a read reports, so it has a cap.
+const SLEW_PART: u32 = 10;
+const SLEW_MAX: Duration = Duration::from_millis(10);
 
 /// Proof that a replica was up to date at some moment.
 #[derive(Debug, Clone, Copy)]
@@ -136,10 +140,12 @@ impl Confirmation {
         self.asked > staleness.after && now.saturating_since(self.asked) <= staleness.max
     }
 
-    /// The group clock at `now`, estimated from this confirmation. § It is never behind the leader's clock, so a key
-    /// that is due on the leader is due here too, and its read is left to the leader.
+    /// The group clock at `now`, estimated from this confirmation. § It errs ahead of the leader's clock, so a key that
+    /// is due on the leader is due here too, and its read is left to the leader. If the leader has slewed by more than
+    /// the allowance, the estimate is still not behind the confirmation, which is all that the staleness bound needs.
     pub(super) fn clock_at(self, now: Boottime) -> Timestamp {
-        self.clock.saturating_add(now.saturating_since(self.asked) + Duration::from_nanos(999_999))
+        let age = now.saturating_since(self.asked);
+        self.clock.saturating_add(age + (age / SLEW_PART).min(SLEW_MAX) + Duration::from_nanos(999_999))
     }
 }
 

@@ -78,5 +78,6 @@ fn the_age_and_the_clock_of_a_confirmation_count_from_when_it_was_asked_for() {
     assert!(confirmation.meets(staleness, Boottime(15_000_000)));
     assert!(!confirmation.meets(staleness, Boottime(15_000_001)));
     assert!(!confirmation.meets(Staleness { after: confirmation.asked, ..staleness }, confirmation.asked));
-    assert_eq!(confirmation.clock_at(Boottime(15_000_001)), Timestamp(1011));
+    assert_eq!(confirmation.clock_at(Boottime(15_000_001)), Timestamp(1012));
+    assert_eq!(confirmation.clock_at(Boottime(3_005_000_000)), Timestamp(4010));
 }
