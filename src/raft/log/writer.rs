@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use openraft::EntryPayload;
@@ -42,11 +41,6 @@ pub const MOVED_BYTES_MIN: usize = 32;
 /// follower needs them only just after it is elected.
 const APPLIED_PART_LEADER: u64 = 2;
 const APPLIED_PART_FOLLOWER: u64 = 16;
-/// Limits of `gather`: how many times it yields, how long that may take, and how long it is skipped after it has taken
-/// longer.
-const YIELDS: usize = 4;
-const GATHERED_MAX: Duration = Duration::from_millis(2);
-const CROWDED_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An entry in the batch, or a part of one.
 struct Placed {
@@ -89,8 +83,6 @@ pub struct Writer {
     entry_bytes: u64,
     waiters: Vec<Waiter>,
     must_sync: bool,
-    /// When the last `gather` ended, if it took too long.
-    crowded: Option<Instant>,
 }
 
 impl Writer {
@@ -121,7 +113,6 @@ impl Writer {
             entry_bytes: 0,
             waiters: Vec::new(),
             must_sync: false,
-            crowded: None,
         })
     }
 
@@ -150,7 +141,7 @@ impl Writer {
     /// Runs one round of the thread's loop, for the simulation, which has no threads. False once the log has ended.
     #[cfg(test)]
     pub fn step(&mut self) -> bool {
-        if self.queue.take(&mut self.held, Some(Duration::ZERO)) == Next::Close {
+        if self.queue.take(&mut self.held, Some(std::time::Duration::ZERO)) == Next::Close {
             self.end(Ok(()));
             return false;
         }
@@ -172,7 +163,6 @@ impl Writer {
 
     fn serve(&mut self) -> Result<(), LogError> {
         while let Next::Write = self.queue.take(&mut self.held, self.segments.patience(&self.marks)) {
-            self.gather();
             self.fill_batch()?;
             self.write_when_there_is_space()?;
             self.end_turn()?;
@@ -193,26 +183,6 @@ impl Writer {
         self.acknowledge_batch()?;
         self.segments.sync_in_turn()?;
         self.segments.note_durable()
-    }
-
-    /// Yields to other runnable threads, so that their appends share this batch's sync. For a small entry, the sync
-    /// costs more than everything else together. Yielding is free when a processor is idle. When another thread
-    /// computes for long, yielding is slow and is skipped for a while.
-    fn gather(&mut self) {
-        let began = Instant::now();
-        if self.fsync != Fsync::Always || self.crowded.is_some_and(|ended| began - ended < CROWDED_INTERVAL) {
-            return;
-        }
-        for _ in 0..YIELDS {
-            std::thread::yield_now();
-            if began.elapsed() > GATHERED_MAX {
-                break;
-            }
-        }
-        let ended = Instant::now();
-        self.crowded = (ended - began > GATHERED_MAX).then_some(ended);
-        // The result is ignored: the next round sees a close again.
-        self.queue.take(&mut self.held, Some(Duration::ZERO));
     }
 
     /// § If the reserve is used up too, the writer waits for space and fails no waiter, because the batch may still be

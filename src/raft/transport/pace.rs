@@ -35,7 +35,7 @@ const ENTRIES_HOLD_STEP: Duration = Duration::from_millis(3);
 /// CPU would seem to stall at every entry, and nothing would be batched.
 const ENTRIES_HOLD_STEP_MAX: Duration = Duration::from_millis(10);
 /// After a request of this size, the next request is not held back.
-const FULL_BYTES: u64 = 64 * 1024;
+const FULL_BYTES: u64 = 256 * 1024;
 
 /// Returns the requests of `input`, delayed and merged.
 ///
