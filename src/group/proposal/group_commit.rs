@@ -17,6 +17,8 @@ struct Cohort {
     seq: u64,
     chunks: u32,
     returned: u32,
+    /// `returned` at the last call of `take_news`.
+    noticed: u32,
 }
 
 impl Cohort {
@@ -47,6 +49,11 @@ impl Cohorts {
         }
     }
 
+    /// Whether one of the last entry's clients has come back since the last call.
+    pub fn take_news(&mut self) -> bool {
+        std::mem::replace(&mut self.last.noticed, self.last.returned) < self.last.returned
+    }
+
     /// Whether the next entry should wait for more of the last entry's clients.
     pub fn is_awaited(&self) -> bool {
         self.put_off == 0 && self.previous.chunks > 0 && self.previous.is_back() && !self.last.is_back()
@@ -64,7 +71,7 @@ impl Cohorts {
             self.penalty /= 2;
         }
         self.previous = self.last;
-        self.last = Cohort { seq, chunks: u32::try_from(chunks).unwrap_or(u32::MAX), returned: 0 };
+        self.last = Cohort { seq, chunks: u32::try_from(chunks).unwrap_or(u32::MAX), returned: 0, noticed: 0 };
     }
 }
 

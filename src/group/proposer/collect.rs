@@ -14,24 +14,34 @@ use tokio::time::Instant;
 
 use crate::group::proposal::{Cadence, Cohorts, Cycle, Submission};
 use crate::group::proposer::intake::{Intake, Leadership};
+use crate::ledger::Ledger;
+use crate::raft::WRITTEN_AGAIN_MAX;
 use crate::raft::batch::BATCH_BYTES_MAX;
 
 /// Entries in flight per leadership. More would only make batches smaller.
 const WINDOW_ENTRIES: usize = 4;
+/// Entries that are full by their bytes are limited by bytes instead, so that they keep the disks busy: to this part of
+/// the node's working memory, and to what the log can rewrite when a group has lost its quorum.
+const WINDOW_PART: u64 = 16;
 /// No further entry is proposed while this many bytes are in flight. A follower of release 0.2 answers a heartbeat only
 /// when the entries before it are on disk, so a larger window would end leases during an upgrade.
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 pub(super) const BATCH_OPS_MAX: u32 = 1024;
-/// How long an entry waits for the clients that the previous entry answered.
-const COHORT_WAIT_MAX: Duration = Duration::from_millis(1);
+/// How long an entry waits for the next of the clients that the previous entry answered, and for all of them. Sending
+/// the replies of a large entry takes longer than the first.
+const COHORT_GAP_MAX: Duration = Duration::from_millis(1);
+const COHORT_WAIT_MAX: Duration = Duration::from_millis(3);
 
 pub struct Collector {
     queue: mpsc::Receiver<Submission>,
     intake: watch::Receiver<Intake>,
     cycle: Arc<Cycle>,
+    ledger: Arc<Ledger>,
     forming: Forming,
     cohorts: Cohorts,
+    /// When a client of the last entry was last seen to have come back.
+    returned: Instant,
     cadence: Cadence,
 }
 
@@ -83,13 +93,20 @@ enum Verdict {
 }
 
 impl Collector {
-    pub fn new(queue: mpsc::Receiver<Submission>, intake: watch::Receiver<Intake>, cycle: Arc<Cycle>) -> Self {
+    pub fn new(
+        queue: mpsc::Receiver<Submission>,
+        intake: watch::Receiver<Intake>,
+        cycle: Arc<Cycle>,
+        ledger: Arc<Ledger>,
+    ) -> Self {
         Self {
             queue,
             intake,
             cycle,
+            ledger,
             forming: Forming::default(),
             cohorts: Cohorts::default(),
+            returned: Instant::now(),
             cadence: Cadence::default(),
         }
     }
@@ -182,6 +199,11 @@ impl Collector {
         }
     }
 
+    fn fits_by_bytes(&self, in_flight_bytes: usize) -> bool {
+        let bytes_max = || WRITTEN_AGAIN_MAX.min(self.ledger.working_bytes() / WINDOW_PART);
+        self.forming.bytes >= BATCH_BYTES_MAX && (in_flight_bytes + self.forming.bytes) as u64 <= bytes_max()
+    }
+
     fn judge(&mut self) -> Verdict {
         let leadership = match &*self.intake.borrow_and_update() {
             Intake::Closed => return Verdict::Never,
@@ -189,7 +211,7 @@ impl Collector {
             Intake::Open(leadership) => leadership.clone(),
         };
         let (in_flight, bytes) = leadership.window.in_flight();
-        let has_room = in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES;
+        let has_room = (in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES) || self.fits_by_bytes(bytes);
         if self.forming.is_full() && has_room {
             return Verdict::Now(Turn { leadership, in_vain: false });
         }
@@ -203,12 +225,12 @@ impl Collector {
         let Some(answered) = leadership.window.empty_since().filter(|_| self.cohorts.is_awaited()) else {
             return Verdict::Now(Turn { leadership, in_vain: false });
         };
-        let deadline = answered + COHORT_WAIT_MAX;
-        if deadline <= Instant::now() {
-            Verdict::Now(Turn { leadership, in_vain: true })
-        } else {
-            Verdict::At(deadline)
+        let now = Instant::now();
+        if self.cohorts.take_news() {
+            self.returned = now;
         }
+        let deadline = (answered.max(self.returned) + COHORT_GAP_MAX).min(answered + COHORT_WAIT_MAX);
+        if deadline <= now { Verdict::Now(Turn { leadership, in_vain: true }) } else { Verdict::At(deadline) }
     }
 }
 
@@ -217,8 +239,43 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::group::proposal::Chunk;
+    use crate::group::proposal::{Chunk, InFlight, Window};
     use crate::protocol::Protocol;
+    use crate::raft::LeaderId;
+
+    fn collector(limit_bytes: u64) -> (Collector, Arc<Window>) {
+        let leadership = Arc::new(Leadership::new(LeaderId { term: 1, node_id: 1 }));
+        let (window, intake) = (leadership.window.clone(), watch::channel(Intake::Open(leadership)).1);
+        (Collector::new(mpsc::channel(1).1, intake, Arc::default(), Arc::new(Ledger::new(limit_bytes, None))), window)
+    }
+
+    #[tokio::test]
+    async fn large_entries_fill_a_window_of_bytes_that_follows_the_memory() {
+        for (limit_mib, entry_kib, count) in [(4096, 200, 10), (64, 200, 4), (4096, 20, 4), (4096, 3000, 2)] {
+            let ((mut collector, window), bytes) = (collector(limit_mib << 20), entry_kib << 10);
+            (collector.forming.ops, collector.forming.bytes) = (BATCH_OPS_MAX, bytes);
+            let allowed = (0..100).take_while(|_| matches!(collector.judge(), Verdict::Now(_)));
+            let places: Vec<_> =
+                allowed.map(|seq| window.enter(InFlight { seq, bytes, ..InFlight::default() })).collect();
+            assert_eq!(places.len(), count, "{entry_kib} KiB under {limit_mib} MiB");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_waits_while_its_clients_keep_returning_but_not_for_long() {
+        for (follows, wait) in [(Some(2), COHORT_WAIT_MAX), (None, COHORT_GAP_MAX)] {
+            let ((mut collector, window), began) = (collector(1 << 30), Instant::now());
+            collector.note_proposal(1, 1, false);
+            collector.cohorts.arrived(Some(1));
+            collector.note_proposal(2, 100, false);
+            drop(window.enter(InFlight::default()));
+            while matches!(collector.judge(), Verdict::At(_)) {
+                tokio::time::advance(COHORT_GAP_MAX / 2).await;
+                collector.cohorts.arrived(follows);
+            }
+            assert_eq!(began.elapsed(), wait);
+        }
+    }
 
     #[test]
     fn what_nobody_waits_for_any_more_is_not_proposed() {

@@ -50,7 +50,7 @@ impl Proposer {
         let ProposerParts { state, raft, log, indexing, queue, intake, space, cycle, evictor } = parts;
         Self {
             backlog: Backlog::new(indexing, evictor.memory.clone(), evictor.account.clone()),
-            collector: Collector::new(queue, intake, cycle.clone()),
+            collector: Collector::new(queue, intake, cycle.clone(), evictor.memory.ledger.clone()),
             following: FollowGate::default(),
             evaluator: Evaluator::new(state.clone()),
             admission: Admission::new(state.clone(), evictor, space),
