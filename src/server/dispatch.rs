@@ -78,8 +78,15 @@ pub enum Dispatch {
     CrossProtocol,
 }
 
-/// A handle to a group that an earlier request no longer needs; see `Routes::route_reusing`.
-pub type Spare = Option<Arc<Group>>;
+/// What a batch's earlier requests have left for routing the next.
+#[derive(Debug, Default)]
+pub struct Spare {
+    /// A handle that is no longer needed; see `Routes::route_reusing`.
+    pub group: Option<Arc<Group>>,
+    /// The node that gets all commands with keys, because it leads a plain cluster's only group. § Only the route is
+    /// reused. Every other check is made for each command.
+    leader: Option<NodeId>,
+}
 
 pub fn dispatch(
     args: &Args<'_>,
@@ -195,7 +202,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
 /// As in Redis, only a command that would run here waits for the pause to end. A redirect or a refusal is sent at once.
 #[cold]
 fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
-    let outcome = dispatch_row(row, args, shared, session, &mut None);
+    let outcome = dispatch_row(row, args, shared, session, &mut Spare::default());
     let would_run = matches!(
         outcome,
         Dispatch::Inline { .. }
@@ -265,7 +272,10 @@ pub fn dispatch_keyed(
         Ok(target) => target,
         Err(error) => return refused(error),
     };
-    let dispatch = match shared.replication.routes.route_reusing(target.key_slot, spare) {
+    if let Some(node) = spare.leader.filter(|_| !may_block(row, args)) {
+        return Dispatch::Forwarded { target, node };
+    }
+    let dispatch = match shared.replication.routes.route_reusing(target.key_slot, &mut spare.group) {
         Route::Local(group) => match refusal_at(&group, target, args, shared) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
@@ -275,6 +285,7 @@ pub fn dispatch_keyed(
             return refused(moved(target.key_slot, &address));
         }
         Route::Moved(_) if let Some(node) = shared.replication.routes.leader_of(target.key_slot) => {
+            spare.leader = (!shared.config.cluster_enabled && shared.has_single_group()).then_some(node);
             Dispatch::Forwarded { target, node }
         }
         Route::Moved(_) | Route::Park => return Dispatch::Park(target.key_slot),

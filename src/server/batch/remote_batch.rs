@@ -12,7 +12,7 @@ use crate::protocol::REPLY_BYTES_MAX;
 use crate::raft::CHANNEL_BYTES_MAX;
 use crate::server::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::server::client::ReplyLocation;
-use crate::server::dispatch::{Dispatch, dispatch_keyed, is_splittable};
+use crate::server::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
 use crate::server::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
 use crate::server::state::ADMITTED_BYTES_MIN;
 
@@ -86,7 +86,7 @@ impl RequestBatch {
 
     fn collect_forwarded(&mut self, pass: &Pass<'_>) {
         self.clear();
-        let (mut has_write, mut spare) = (false, None);
+        let (mut has_write, mut spare) = (false, Spare::default());
         for request in 0..pass.requests.len().min(STEP_COUNT_MAX) {
             let args = pass.requests.get(request, pass.bytes);
             let dispatch = match command::table::resolve(&args) {
@@ -109,7 +109,7 @@ impl RequestBatch {
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
-                    spare = self.push_keyed(request, keyed, pass.shared, pass.session);
+                    spare.group = self.push_keyed(request, keyed, pass.shared, pass.session);
                 }
                 _ => return,
             }

@@ -20,7 +20,7 @@ use crate::server::batch::large_reads::within_room;
 use crate::server::batch::long_replies::LongReplies;
 use crate::server::client::{Cueing, ReplyLocation, Session};
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::{Keyed, Spare};
+use crate::server::dispatch::Keyed;
 use crate::server::state::Shared;
 
 /// A batch ends when it has this many requests, ...
@@ -173,7 +173,13 @@ impl RequestBatch {
     }
 
     /// Returns the request's handle to its group, if the batch has one already.
-    pub fn push_keyed(&mut self, request: usize, keyed: Keyed, shared: &Shared, session: &Session) -> Spare {
+    pub fn push_keyed(
+        &mut self,
+        request: usize,
+        keyed: Keyed,
+        shared: &Shared,
+        session: &Session,
+    ) -> Option<Arc<Group>> {
         let Keyed { target, group } = keyed;
         let (load, spare) = match self.open_load(&group) {
             Some(load) => (load, Some(group)),

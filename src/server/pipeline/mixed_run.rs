@@ -24,7 +24,7 @@ use crate::raft::CHUNK_BYTES_MAX;
 use crate::server::batch::STEP_COUNT_MAX;
 use crate::server::client::{Flow, Queued, ReplyMode, append_long, offload_if_long};
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
+use crate::server::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
 use crate::server::evaluate::{Answer, Piece, Request, Work};
 use crate::server::leader::MIXED_LEVEL;
 use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
@@ -160,18 +160,19 @@ impl Pipeline<'_, '_> {
     /// `None` if the request ends the run ahead of itself.
     fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
         let args = self.requests.get(index, self.bytes);
-        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), &mut None) {
-            Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
-            _ if !may_mix => return None,
-            // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
-            Dispatch::AtReplica(read) => {
-                match dispatch_keyed(read.target.row, &args, self.shared, self.session, &mut None) {
-                    forwarded @ Dispatch::Forwarded { .. } => forwarded,
-                    _ => return None,
+        let dispatched =
+            match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), &mut Spare::default()) {
+                Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
+                _ if !may_mix => return None,
+                // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
+                Dispatch::AtReplica(read) => {
+                    match dispatch_keyed(read.target.row, &args, self.shared, self.session, &mut Spare::default()) {
+                        forwarded @ Dispatch::Forwarded { .. } => forwarded,
+                        _ => return None,
+                    }
                 }
-            }
-            dispatched => dispatched,
-        };
+                dispatched => dispatched,
+            };
         match dispatched {
             // An evaluation would copy a large value several times. See also `end_of_batch`.
             Dispatch::Keyed(Keyed { target, .. }) | Dispatch::Forwarded { target, .. } => {

@@ -66,7 +66,7 @@ impl Pipeline<'_, '_> {
         let (paused, mut reads) = (self.shared.pause.paused(), Vec::new());
         for request in from..self.requests.len().min(from + count_max) {
             let args = self.requests.get(request, self.bytes);
-            let keyed = match dispatch(&args, self.shared, self.session, paused, &mut None) {
+            let keyed = match dispatch(&args, self.shared, self.session, paused, &mut Spare::default()) {
                 Dispatch::AtReplica(keyed) => keyed,
                 Dispatch::Keyed(keyed) if !reads.is_empty() && matches!(keyed.target.row.run, Run::Read(_)) => keyed,
                 _ => break,

@@ -21,7 +21,7 @@ use crate::server::client::{
     Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of,
 };
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::{Dispatch, Spare};
 use crate::server::leader::{Deadline, Detour, Subject, find_leader};
 use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
@@ -160,7 +160,7 @@ impl Pipeline<'_, '_> {
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
         let end = self.end_of_batch(from, count_max);
-        let (mut has_write, mut spare) = (false, None);
+        let (mut has_write, mut spare) = (false, Spare::default());
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
             let stop = match self.dispatch_in_batch(&args, paused, &mut spare) {
@@ -186,7 +186,7 @@ impl Pipeline<'_, '_> {
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
-                    spare = self.batch.push_keyed(request, keyed, self.shared, self.session);
+                    spare.group = self.batch.push_keyed(request, keyed, self.shared, self.session);
                     if is_costly {
                         return (Stop::Yield, request + 1 - from);
                     }
