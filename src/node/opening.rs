@@ -154,6 +154,10 @@ pub(super) fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, R
     let options = LogOptions { fsync, segment_bytes: config.log_segment_bytes.0, accept_loss, memory_bytes };
     let (log, recovered) = NodeLog::open(&config.data_dir.join(LOG_DIRECTORY), options)?;
     log.limit_backlog(working_bytes / LOG_BACKLOG_PART);
+    // A history needs the old segments as they are.
+    if config.history.0.is_zero() {
+        log.reuse_segments(config.log_bytes_max.0.saturating_mul(2));
+    }
     // Recovery has freed its buffers, and the snapshots are loaded next.
     platform::release_free_memory();
     if let Some(dropped) = &recovered.dropped_tail {

@@ -80,6 +80,8 @@ fn open_all<K: Ord>(
         let mut has_changed = false;
         for (key, path) in list(folder)?.into_iter().filter_map(|path| Some((identify(&path)?, path))) {
             match File::open(&path).and_then(mark_open) {
+                // § A segment may have been reused before it was marked.
+                Ok(_) if !path.exists() => has_changed = true,
                 Ok(file) => drop(opened.insert(key, (path, file))),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => has_changed = true,
                 Err(error) => return Err(named(&path, &error)),

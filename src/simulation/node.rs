@@ -164,6 +164,7 @@ impl Machine {
             memory_bytes: 16 << 10,
         };
         let (log, recovered, writer) = self.log.open(options).map_err(|error| error.to_string())?;
+        log.reuse_segments(8 * SEGMENT_BYTES);
         self.accept_loss = false;
         if recovered.power_loss_suspected {
             self.forming = Some(Forming::new(self, file, power_loss::held(&recovered)));

@@ -40,13 +40,16 @@ struct End {
 }
 
 impl DirectFile {
-    /// Fails if the file exists. Falls back to a buffered file if there is no direct I/O or no second descriptor.
+    /// Fails if the file exists.
     pub fn create(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = private_file();
-        options.read(true);
-        let cached = mark_open(options.clone().create_new(true).open(path)?)?;
+        Self::beside(private_file().read(true).create_new(true).open(path)?, path)
+    }
+
+    /// Falls back to `cached`, the file at `path`, if there is no direct I/O or no second descriptor.
+    pub fn beside(cached: File, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let cached = mark_open(cached)?;
         let Some(flags) = platform::direct_write_flags() else { return Ok(Arc::new(cached)) };
-        match options.custom_flags(flags).open(path).and_then(mark_open) {
+        match private_file().read(true).custom_flags(flags).open(path).and_then(mark_open) {
             Ok(direct) => Ok(Arc::new(Self::new(direct, cached))),
             Err(_) => Ok(Arc::new(cached)),
         }

@@ -28,6 +28,11 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
         self.create(path)
     }
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+    /// Opens a file to be written over, tuned like one from `create_for_syncs`. Fails if it is open elsewhere, or has
+    /// another name too.
+    fn open_unshared(&self, _path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes the file. Open handles can still read it, and its space may be freed later.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Removes a segment or a snapshot that is no longer needed. `--history` may keep it under another name.
@@ -85,6 +90,10 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(mark_open(File::options().read(true).write(true).open(path)?)?))
+    }
+
+    fn open_unshared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        DirectFile::beside(removal::open_unshared(path)?, path)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

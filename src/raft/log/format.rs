@@ -1,7 +1,7 @@
 //! The format of log segments.
 //!
 //! ```text
-//! segment: "KVORUMWL" | version u32 | salt u64 | crc u32 | batch ... | zeros
+//! segment: "KVORUMWL" | version u32 | salt u64 | crc u32 | batch ... | zeros, or what a reused file held before
 //! batch:   magic u32 | body length u32 | LSN u64 | previous batch's crc u32 | durable LSN u64 | crc u32 | body
 //! body:    record ...
 //! record:  length u32 | kind u8 | group u32 | replica u64 | content              length: of what follows it
@@ -32,7 +32,7 @@
 //!  7 last      log id                       the group's last entry when the segment was started
 //!  8 remove    -                            the replica was removed
 //!  9 start     flags u8 | boot id           the first record of each segment
-//!                                           flags: 1 synced before acknowledging, 2 loss suspected
+//!                                           flags: 1 synced before acknowledging, 2 loss suspected, 4 reused file
 //! 10 stop      -                            a clean stop: everything before it is on disk
 //! ```
 //!
@@ -53,6 +53,7 @@ pub const BATCH_HEADER_BYTES: usize = 32;
 
 const SYNCED: u8 = 1;
 const SUSPECTED: u8 = 2;
+const REUSED: u8 = 4;
 
 /// Identifies one replica's log within the node's log.
 pub type LogKey = (GroupId, ReplicaId);
@@ -92,6 +93,8 @@ pub struct StartMark {
     /// § Entries acknowledged before this start may be missing. The flag is carried over to later starts, so that a
     /// second restart does not let the node return under its old identity.
     pub loss_suspected: bool,
+    /// The segment is written over an older one; see `spares.rs`.
+    pub is_reused: bool,
     /// Identifies the kernel's current boot. Empty if the platform has no boot id.
     pub boot_id: Vec<u8>,
 }
@@ -185,23 +188,18 @@ pub fn seal(batch: &mut [u8], salt: Salt, header: BatchHeader) -> u32 {
 
 /// The batch at the start of `bytes`; `None` if it is cut short or does not match its checksum.
 pub fn unseal(bytes: &[u8], salt: Salt) -> Option<SealedBatch<'_>> {
-    read_batch(bytes).filter(|batch| checksum(salt, &bytes[..BATCH_HEADER_BYTES - 4], batch.body) == batch.crc)
+    let (header, crc, body_bytes) = read_batch_header(bytes)?;
+    let body = bytes[BATCH_HEADER_BYTES..].get(..body_bytes)?;
+    (checksum(salt, &bytes[..BATCH_HEADER_BYTES - 4], body) == crc).then_some(SealedBatch { header, crc, body })
 }
 
-/// Parses the batch at the start of `bytes` without verifying its checksum. `None` if it is cut short or has no magic.
-pub fn read_batch(bytes: &[u8]) -> Option<SealedBatch<'_>> {
-    let (whole, rest) = bytes.split_at_checked(BATCH_HEADER_BYTES)?;
-    let mut fields = whole.strip_prefix(&BATCH_MAGIC)?;
-    let body = rest.get(..fields.get_u32_le() as usize)?;
+/// The unverified header, crc and body length of the batch at the start of `bytes`. `None` if there is no header.
+pub fn read_batch_header(bytes: &[u8]) -> Option<(BatchHeader, u32, usize)> {
+    let mut fields = bytes.get(..BATCH_HEADER_BYTES)?.strip_prefix(&BATCH_MAGIC)?;
+    let body_bytes = fields.get_u32_le() as usize;
     let header =
         BatchHeader { lsn: fields.get_u64_le(), previous_crc: fields.get_u32_le(), durable_lsn: fields.get_u64_le() };
-    Some(SealedBatch { header, crc: fields.get_u32_le(), body })
-}
-
-/// The length, with its header, of the batch that `header` begins.
-pub fn batch_bytes(header: &[u8]) -> Option<usize> {
-    let body_bytes = header.strip_prefix(&BATCH_MAGIC)?.try_get_u32_le().ok()?;
-    Some(BATCH_HEADER_BYTES + body_bytes as usize)
+    Some((header, fields.get_u32_le(), body_bytes))
 }
 
 /// Offsets in `bytes` at which a batch may begin.
@@ -233,7 +231,8 @@ pub fn put_record(bytes: &mut BytesMut, key: LogKey, record: &Record) {
         Record::Last(log_id) => framed(bytes, 7, key, |bytes| put_log_id(bytes, log_id)),
         Record::Remove => framed(bytes, 8, key, |_| ()),
         Record::Start(mark) => framed(bytes, 9, key, |bytes| {
-            bytes.put_u8(if mark.synced { SYNCED } else { 0 } | if mark.loss_suspected { SUSPECTED } else { 0 });
+            let flags = [(mark.synced, SYNCED), (mark.loss_suspected, SUSPECTED), (mark.is_reused, REUSED)];
+            bytes.put_u8(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
             bytes.put_slice(&mark.boot_id);
         }),
         Record::Stop => framed(bytes, 10, key, |_| ()),
@@ -341,8 +340,8 @@ pub fn take_record(body: &mut &[u8]) -> Result<(LogKey, Record), Malformed> {
         8 => Record::Remove,
         9 => {
             let flags = take_u8(content)?;
-            let (synced, loss_suspected) = (flags & SYNCED != 0, flags & SUSPECTED != 0);
-            Record::Start(StartMark { synced, loss_suspected, boot_id: take_rest(content).to_vec() })
+            let [synced, loss_suspected, is_reused] = [SYNCED, SUSPECTED, REUSED].map(|flag| flags & flag != 0);
+            Record::Start(StartMark { synced, loss_suspected, is_reused, boot_id: take_rest(content).to_vec() })
         }
         10 => Record::Stop,
         _ => return Err(Malformed),
@@ -423,7 +422,12 @@ mod tests {
             Record::Snapshot(log_id),
             Record::Last(log_id),
             Record::Remove,
-            Record::Start(StartMark { synced: true, loss_suspected: true, boot_id: b"boot".to_vec() }),
+            Record::Start(StartMark {
+                synced: true,
+                loss_suspected: true,
+                is_reused: false,
+                boot_id: b"boot".to_vec(),
+            }),
             Record::Stop,
         ]
     }

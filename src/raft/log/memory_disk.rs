@@ -62,6 +62,8 @@ struct State {
     files: BTreeMap<FileId, Contents>,
     names: BTreeMap<PathBuf, FileId>,
     synced_names: BTreeMap<PathBuf, FileId>,
+    /// Each open file holds a clone.
+    handles: BTreeMap<FileId, Arc<()>>,
     operations: u64,
     fault: Option<(u64, Fault)>,
     /// `None` means unlimited.
@@ -78,6 +80,7 @@ pub struct MemoryDisk(Arc<Mutex<State>>);
 struct MemoryFile {
     state: Arc<Mutex<State>>,
     id: FileId,
+    _handle: Arc<()>,
 }
 
 impl std::fmt::Debug for MemoryDisk {
@@ -272,12 +275,24 @@ impl Disk for MemoryDisk {
         let id = state.files.keys().last().map_or(0, |last| last + 1);
         state.files.insert(id, Contents::default());
         state.names.insert(path.to_owned(), id);
-        Ok(Arc::new(MemoryFile { state: self.0.clone(), id }))
+        drop(state);
+        self.open(path)
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let id = self.0.lock().id(path)?;
-        Ok(Arc::new(MemoryFile { state: self.0.clone(), id }))
+        let mut state = self.0.lock();
+        let id = state.id(path)?;
+        Ok(Arc::new(MemoryFile { state: self.0.clone(), id, _handle: state.handles.entry(id).or_default().clone() }))
+    }
+
+    fn open_unshared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let state = self.0.lock();
+        state.find_descriptor()?;
+        if state.handles.get(&state.id(path)?).is_some_and(|handle| Arc::strong_count(handle) > 1) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        drop(state);
+        self.open(path)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

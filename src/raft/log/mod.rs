@@ -11,13 +11,14 @@
 //! | `queue` | the writer's input queue, which is fair between replicas |
 //! | `writer` | the writer thread: drain the queue, write, fdatasync, call back |
 //! | `segments` | the segment files: appending batches and deleting old segments |
+//! | `spares` | old segments that are kept to be written over |
 //! | `marks` | what is recorded of each replica, and which old segments are still needed |
 //! | `direct` | direct I/O for `appendfsync always` |
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
 //! | `durable_lsn` | the file that tells the next start how far the log was synced |
 //! | `recover` | reading the segments at start, and telling a torn tail from corruption |
 //! | `window` | the piece of a segment that recovery has in memory |
-//! | `search` | searching past damage for a batch that proves corruption |
+//! | `search` | searching past damage for an intact batch |
 //! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
 //! | `history` | old segments and snapshots that `--history` keeps |
 //! | `removal` | deleting large files without stalling the disk |
@@ -57,6 +58,7 @@ mod segments;
 #[cfg(test)]
 mod simulated;
 mod space;
+mod spares;
 mod store;
 pub mod tail;
 #[cfg(test)]

@@ -25,6 +25,7 @@ use crate::raft::log::queue::{Item, Queue};
 use crate::raft::log::recover::{DroppedTail, Replayed, replay};
 use crate::raft::log::room::Room;
 use crate::raft::log::segments::{Segments, first_lsn};
+use crate::raft::log::spares::is_spare;
 use crate::raft::log::store::{Backing, GroupLog};
 use crate::raft::log::tail::Tail;
 use crate::raft::log::writer::Writer;
@@ -130,7 +131,10 @@ impl NodeLog {
     /// Deletes the files of a log that is locked and not open. The directory stays, since it may be a mount point.
     pub(crate) fn erase(directory: &Path) -> io::Result<()> {
         let is_own = |path: &Path| {
-            first_lsn(path).is_some() || path.ends_with(durable_lsn::FILE) || path.ends_with(failed_sync::FILE)
+            first_lsn(path).is_some()
+                || is_spare(path)
+                || path.ends_with(durable_lsn::FILE)
+                || path.ends_with(failed_sync::FILE)
         };
         RealDisk.list(directory)?.iter().filter(|path| is_own(path)).try_for_each(std::fs::remove_file)?;
         sync_directory(directory)
@@ -188,7 +192,7 @@ impl NodeLog {
         let tails: Tails = tails.into_iter().map(|(key, tail)| (key, Arc::new(Mutex::new(tail)))).collect();
         let tails = Arc::new(Mutex::new(tails));
         let synced = options.fsync == Fsync::Always;
-        let start = StartMark { synced, loss_suspected: power_loss_suspected, boot_id };
+        let start = StartMark { synced, loss_suspected: power_loss_suspected, is_reused: false, boot_id };
         let segments = Segments::new(disk.clone(), directory, options, start, end)?;
         let (old_contents, room) = (segments.old_contents(), segments.room());
         let queue = Arc::new(Queue::new());
@@ -212,6 +216,11 @@ impl NodeLog {
             apply_marks: None,
         };
         Ok((log, recovered, writer))
+    }
+
+    /// Keeps up to `bytes` of unneeded segments, to be written over.
+    pub(crate) fn reuse_segments(&self, bytes: u64) {
+        self.room.set_reusable_bytes(bytes);
     }
 
     /// The log of one replica; empty unless it was written before.

@@ -1,4 +1,5 @@
-//! Reads the segments at start. A segment may end in zeros, which were written ahead as space for later batches.
+//! Reads the segments at start. A segment may end in zeros, which were written ahead as space for later batches, or in
+//! what its file held before it was reused.
 //!
 //! § Damage past the last recorded durable LSN is a torn tail: it is truncated, physically and durably, and reported.
 //! Damage at or before that LSN is corruption, and the node refuses to start. Any of these proves that a damaged batch
@@ -17,12 +18,12 @@ use crate::raft::log::durable_lsn;
 use crate::raft::log::error::LogError;
 use crate::raft::log::failed_sync;
 use crate::raft::log::format::{
-    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, batch_offsets, payload,
-    read_segment_header, take_record, unseal,
+    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, payload,
+    read_batch_header, read_segment_header, take_record, unseal,
 };
 use crate::raft::log::marks::{Highest, OldSegment, drop_from};
 use crate::raft::log::place::{Piece, Place, SegmentFile};
-use crate::raft::log::search::tells_durable;
+use crate::raft::log::search::find_batch;
 use crate::raft::log::segments::{LogEnd, first_lsn};
 use crate::raft::log::tail::{Allowance, Tail};
 use crate::raft::log::window::Window;
@@ -31,7 +32,8 @@ use crate::raft::types::{Entry, LogId};
 
 /// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
 /// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a
-/// batch reads as all zeros, it cannot be told from unused space and is dropped without a report.
+/// batch reads as all zeros, or has lost its header in a reused file, it cannot be told from unused space and is dropped
+/// without a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DroppedTail {
     pub path: PathBuf,
@@ -68,13 +70,11 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
         let segment = Arc::new(SegmentFile { file, path: path.clone() });
         let mut window = Window::open(&segment)?;
         let sound = replay.segment(&segment, *first_lsn, &mut window)?;
-        let mut rest: &[u8] = &[];
         if number + 1 == paths.len() {
             // § Rewrite the bytes that are not known to be durable, before the sync below. If an earlier sync of them
             // failed, the kernel has marked them clean and no later sync would write them. This applies after a clean
             // stop too, because the failed sync may have been that of the stop record.
             window.write_again(sound.durable..sound.bytes)?;
-            rest = window.read(sound.bytes, usize::MAX)?;
         }
         // A segment without a batch was interrupted while it was being created.
         let begun = sound.bytes > SEGMENT_HEADER_BYTES;
@@ -83,11 +83,13 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
             // An older segment is complete if its batches reach the next segment's first LSN. The rest is unused space.
             Some((next_lsn, _)) if begun && replay.replayed.end.lsn + 1 == *next_lsn => replay.keep(path, sound),
             Some(_) => return Err(replay.corrupt(path, &sound)),
-            None if begun && rest.iter().all(|byte| *byte == 0) => replay.keep(path, sound),
             // Older segments are deleted only after a newer one is durable. They are gone, so this one was durable.
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
-            None if replay.was_durable(rest, &sound) => return Err(replay.corrupt(path, &sound)),
-            None => replay.cut(disk, directory, path, sound, rest)?,
+            None if replay.was_durable(&mut window, &sound)? => return Err(replay.corrupt(path, &sound)),
+            None => match replay.torn_bytes(&mut window, &sound)? {
+                0 if begun => replay.keep(path, sound),
+                bytes => replay.cut(disk, directory, path, sound, bytes as u64)?,
+            },
         }
     }
     replay.finish(disk, directory)
@@ -336,13 +338,20 @@ impl Replay {
     }
 
     /// Whether the first damaged batch is known to have been durable.
-    fn was_durable(&self, rest: &[u8], sound: &Sound) -> bool {
-        let damaged_lsn = self.replayed.end.lsn + 1;
-        match sound.salt {
-            Some(salt) => tells_durable(rest, salt, damaged_lsn),
-            // Without the salt no batch can be verified, but a segment is synced before its second batch is written.
-            None => batch_offsets(rest).any(|offset| offset > SEGMENT_HEADER_BYTES),
+    fn was_durable(&self, window: &mut Window<'_>, sound: &Sound) -> Result<bool, LogError> {
+        // Without the salt no batch can be verified, but a segment is synced before its second batch is written.
+        let from = sound.salt.map_or(SEGMENT_HEADER_BYTES + 1, |_| sound.bytes);
+        Ok(find_batch(window, from, sound.salt, |header| header.durable_lsn > self.replayed.end.lsn)?.is_some())
+    }
+
+    /// The length of the torn tail of the last segment.
+    fn torn_bytes(&self, window: &mut Window<'_>, sound: &Sound) -> Result<usize, LogError> {
+        if sound.bytes <= SEGMENT_HEADER_BYTES || self.replayed.start.as_ref().is_none_or(|start| !start.is_reused) {
+            return window.used_bytes_from(sound.bytes);
         }
+        let batch = window.batch(sound.bytes)?;
+        let is_next = read_batch_header(batch).is_some_and(|(header, ..)| header.lsn == self.replayed.end.lsn + 1);
+        Ok(if is_next { batch.len() } else { 0 })
     }
 
     /// Cuts the torn tail off the last segment.
@@ -352,12 +361,10 @@ impl Replay {
         directory: &Path,
         path: &Path,
         sound: Sound,
-        rest: &[u8],
+        bytes: u64,
     ) -> Result<(), LogError> {
         let failed = |error| LogError::io("cut the torn end off", path, error);
         let offset = sound.bytes as u64;
-        let written = rest.iter().rposition(|byte| *byte != 0);
-        let bytes = written.map_or(0, |last| last as u64 + 1);
         self.replayed.dropped = Some(DroppedTail { path: path.to_owned(), offset, bytes });
         if sound.bytes <= SEGMENT_HEADER_BYTES {
             // The segment has no intact batch. Remove it, so that the log ends with the previous segment.

@@ -56,6 +56,14 @@ pub fn is_marked_open(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
+/// Fails if a reader may have marked the file, or if it is linked from elsewhere.
+pub fn open_unshared(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path)?;
+    file.try_lock()?;
+    file.unlock()?;
+    if file.metadata()?.nlink() == 1 { Ok(file) } else { Err(io::ErrorKind::TooManyLinks.into()) }
+}
+
 pub fn remove(path: &Path) -> io::Result<()> {
     // If no descriptor is available, the unlink frees all the space at once.
     let file = File::options().write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path);

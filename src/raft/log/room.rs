@@ -17,6 +17,7 @@ pub struct Room {
     least: AtomicU64,
     /// The size of the log's segments when the last one was started.
     log_bytes: AtomicU64,
+    reusable_bytes: AtomicU64,
     lowered: Notify,
 }
 
@@ -29,6 +30,7 @@ impl Default for Room {
             free: u64::MAX.into(),
             least: 0.into(),
             log_bytes: 0.into(),
+            reusable_bytes: 0.into(),
             lowered: Notify::new(),
         }
     }
@@ -65,6 +67,17 @@ impl Room {
 
     pub(super) fn set_log_bytes(&self, bytes: u64) {
         self.log_bytes.store(bytes, Ordering::Release);
+    }
+
+    /// How much the spare segments may take. 0 unless twice as much is free above `least`.
+    pub(super) fn reusable_bytes(&self) -> u64 {
+        let bytes = self.reusable_bytes.load(Ordering::Acquire);
+        let is_ample = !self.has_ended() && !self.is_low() && self.free().saturating_sub(self.least()) / 2 >= bytes;
+        if is_ample { bytes } else { 0 }
+    }
+
+    pub(super) fn set_reusable_bytes(&self, bytes: u64) {
+        self.reusable_bytes.store(bytes, Ordering::Release);
     }
 
     /// Records that the log has reserved `bytes` of the disk.

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use openraft::EntryPayload;
@@ -15,22 +16,19 @@ use crate::collections::SortedMap;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::log::error::LogError;
 use crate::raft::log::format::{
-    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SealedBatch, SegmentHeader, batch_offsets, payload,
-    read_batch, read_segment_header, take_record, unchecked_salt, unseal,
+    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SealedBatch, SegmentHeader, payload,
+    read_segment_header, take_record, unchecked_salt, unseal,
 };
+use crate::raft::log::place::SegmentFile;
+use crate::raft::log::search::find_batch;
+use crate::raft::log::window::{READ_BYTES, Window};
 use crate::raft::types::{Batch, Entry, LogId};
 
-const READ_BYTES_MIN: usize = 4 << 20;
-const SECTOR_BYTES: usize = 4096;
-/// Stored values can look like batches. The search past damage gives up after this many with a wrong checksum.
-const LOOKALIKES_MAX: usize = 256;
-
 pub struct StoredSegment {
-    file: File,
-    path: PathBuf,
+    file: SegmentFile,
     first_lsn: u64,
     /// The file's length when it was opened, so that reading a running node's log comes to an end.
-    bytes: u64,
+    bytes: usize,
     salt: Salt,
 }
 
@@ -54,11 +52,11 @@ pub fn salvage<B>(
     mut visit: impl FnMut(Salvaged<'_>) -> ControlFlow<B>,
 ) -> ControlFlow<B> {
     let Some(first) = segments.first() else { return ControlFlow::Continue(()) };
-    let (mut next_lsn, mut path, mut offset) = (first.first_lsn, &first.path, 0);
+    let (mut next_lsn, mut path, mut offset) = (first.first_lsn, &first.file.path, 0);
     let mut partials = Partials::default();
     for (number, segment) in segments.iter().enumerate() {
         if segment.first_lsn == next_lsn {
-            (path, offset) = (&segment.path, 0);
+            (path, offset) = (&segment.file.path, 0);
         }
         segment.read_batches(|SealedBatch { header, mut body, .. }, end| {
             if header.lsn < next_lsn {
@@ -70,7 +68,7 @@ pub fn salvage<B>(
                 let Ok((key, record)) = take_record(&mut body) else { return visit(Salvaged::Gap { path, offset }) };
                 partials.join(key, record, number).into_iter().try_for_each(&mut visit)?;
             }
-            (next_lsn, path, offset) = (header.lsn.saturating_add(1), &segment.path, end);
+            (next_lsn, path, offset) = (header.lsn.saturating_add(1), &segment.file.path, end);
             ControlFlow::Continue(())
         })?;
     }
@@ -79,46 +77,31 @@ pub fn salvage<B>(
 
 impl StoredSegment {
     pub fn new(file: File, path: PathBuf, first_lsn: u64) -> io::Result<Self> {
-        let segment = Self { bytes: file.length()?, file, path, first_lsn, salt: Salt(0) };
-        let mut header = [0; SEGMENT_HEADER_BYTES];
-        segment.read(&mut header, 0);
-        if let SegmentHeader::Version(version) = read_segment_header(&header) {
-            return Err(LogError::Version { path: segment.path, version }.to_io());
+        let (bytes, file) = (file.length()? as usize, SegmentFile { file: Arc::new(file), path });
+        let mut window = Window::tolerant(&file, bytes.min(SEGMENT_HEADER_BYTES));
+        let header = window.read(0, SEGMENT_HEADER_BYTES).unwrap_or_default();
+        if let SegmentHeader::Version(version) = read_segment_header(header) {
+            return Err(LogError::Version { path: file.path, version }.to_io());
         }
         // The salt may have survived damage to the header. If not, no batch matches its checksum.
-        Ok(Self { salt: unchecked_salt(&header), ..segment })
+        let salt = header.first_chunk().map_or(Salt(0), unchecked_salt);
+        Ok(Self { file, first_lsn, bytes, salt })
     }
 
     /// Visits each intact batch, with the offset of its end.
     fn read_batches<B>(&self, mut visit: impl FnMut(SealedBatch<'_>, u64) -> ControlFlow<B>) -> ControlFlow<B> {
-        let (mut window, mut start, mut at) = (Vec::new(), SEGMENT_HEADER_BYTES as u64, 0);
+        let (mut window, mut at) = (Window::tolerant(&self.file, self.bytes), SEGMENT_HEADER_BYTES);
         loop {
-            let rest = &window[at..];
-            if let Some(batch) = unseal(rest, self.salt) {
+            while let Some(batch) = unseal(window.batch(at).unwrap_or_default(), self.salt) {
                 at += BATCH_HEADER_BYTES + batch.body.len();
-                visit(batch, start + at as u64)?;
-            } else if start + (window.len() as u64) < self.bytes {
-                (start, at) = (start + at as u64, 0);
-                window.resize(READ_BYTES_MIN.max(2 * rest.len()).min((self.bytes - start) as usize), 0);
-                self.read(&mut window, start);
-            } else {
-                let lookalikes = batch_offsets(rest).filter(|offset| read_batch(&rest[*offset..]).is_some());
-                match lookalikes.take(LOOKALIKES_MAX).find(|offset| unseal(&rest[*offset..], self.salt).is_some()) {
-                    Some(offset) => at += offset,
-                    None => return ControlFlow::Continue(()),
-                }
+                visit(batch, at as u64)?;
             }
-        }
-    }
-
-    /// Sectors that the disk cannot read come back as zeros, and so count as damage.
-    fn read(&self, bytes: &mut [u8], offset: u64) {
-        match self.file.read_at(bytes, offset) {
-            Ok(count) => bytes[count..].fill(0),
-            Err(_) if bytes.len() <= SECTOR_BYTES => bytes.fill(0),
-            Err(_) => {
-                let sectors = bytes.chunks_mut(SECTOR_BYTES).zip((offset..).step_by(SECTOR_BYTES));
-                sectors.for_each(|(sector, offset)| self.read(sector, offset));
+            let found = find_batch(&mut window, at + 1, Some(self.salt), |header| header.lsn >= self.first_lsn);
+            let Ok(Some(later)) = found else { return ControlFlow::Continue(()) };
+            // § A running node may have overtaken the search. What looked like a gap is written by now.
+            window = window.anew(READ_BYTES);
+            if unseal(window.batch(at).unwrap_or_default(), self.salt).is_none() {
+                at = later;
             }
         }
     }

@@ -32,6 +32,7 @@ use crate::raft::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from
 use crate::raft::log::node_log::{Fsync, LogOptions};
 use crate::raft::log::place::SegmentFile;
 use crate::raft::log::room::Room;
+use crate::raft::log::spares::Spares;
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +74,7 @@ struct Current {
     written: u64,
     /// Bytes of the file that are preallocated.
     reserved: u64,
-    /// Bytes of the file that are written, with batches or with zeros ahead of them.
+    /// Bytes of the file that are written, with batches, with zeros ahead of them, or in its former use.
     prepared: u64,
     highest: Highest,
 }
@@ -84,6 +85,7 @@ pub struct Segments {
     options: LogOptions,
     start: StartMark,
     old: VecDeque<OldSegment>,
+    spares: Spares,
     old_contents: OldContents,
     current: Option<Current>,
     lsn: u64,
@@ -120,6 +122,7 @@ impl Segments {
         };
         let noted = DurableLsn::open(&*disk, directory)?;
         Ok(Self {
+            spares: Spares::new(disk.clone(), directory)?,
             disk,
             directory: directory.to_owned(),
             options,
@@ -187,12 +190,19 @@ impl Segments {
     /// when the next segment is started, which may never happen on a quiet node or while writes are refused. § The
     /// records that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
+        self.spares.trim(self.spare_count_max());
         let count_min = if self.room.has_ended() || self.room.is_low() { 1 } else { SURPLUS_COUNT };
         if self.has_unneeded(count_min, marks) {
             self.sync()?;
             self.delete_old(marks)?;
         }
         Ok(())
+    }
+
+    /// Buffered writes gain nothing from spares.
+    fn spare_count_max(&self) -> usize {
+        let bytes = if self.options.fsync == Fsync::Always { self.room.reusable_bytes() } else { 0 };
+        (bytes / self.options.segment_bytes) as usize
     }
 
     /// Whether at least `count` segments can be deleted.
@@ -224,6 +234,7 @@ impl Segments {
         if matches!(error, LogError::Full { .. }) {
             let current = self.current.as_mut().expect("a segment is open");
             current.reserved = current.reserved.min(current.written);
+            self.spares.trim(0);
             self.refused = Some(Boottime::now());
             self.room.set_ended(true);
             self.note_reserve();
@@ -339,8 +350,9 @@ impl Segments {
         self.noted.follow(self.durable_lsn)
     }
 
-    /// Updates the durable LSN file a last time, when the log stops.
+    /// Removes the spares and updates the durable LSN file a last time, when the log stops.
     pub fn note_stop(&mut self) -> Result<(), LogError> {
+        self.spares.trim(0);
         self.noted.write(self.durable_lsn)
     }
 
@@ -351,7 +363,8 @@ impl Segments {
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
         let room = self.refused.map(|refused| left(refused, ROOM_INTERVAL));
         // Wake up regularly while `free_space` may have work.
-        let low = (self.room.is_low() || self.has_unneeded(SURPLUS_COUNT, marks)).then_some(SYNC_INTERVAL);
+        let may_free = self.room.is_low() || self.spares.count() > 0 || self.has_unneeded(SURPLUS_COUNT, marks);
+        let low = may_free.then_some(SYNC_INTERVAL);
         sync.into_iter().chain(room).chain(low).chain(self.noted.patience()).min()
     }
 
@@ -388,14 +401,7 @@ impl Segments {
             }
         }
         let path = segment_path(&self.directory, self.lsn + 1);
-        let created = match self.options.fsync {
-            Fsync::Always => self.disk.create_for_syncs(&path),
-            // Buffered writes, which the kernel can combine.
-            Fsync::EverySec | Fsync::No => self.disk.create(&path),
-        };
-        let created = created.map_err(|error| LogError::io("create", &path, error));
-        let begun = created.and_then(|file| self.start_segment(file, path.clone(), marks));
-        let (segment, crc) = match begun {
+        let (segment, crc) = match self.make_segment(&path, marks) {
             Err(error @ LogError::Full { .. }) if self.current.is_some() => {
                 self.is_granted(Err(error))?;
                 self.unbegun = Some(path);
@@ -428,6 +434,27 @@ impl Segments {
         self.sync()?;
         self.sync_directory()?;
         self.delete_old(marks)
+    }
+
+    /// Starts a segment in a spare, or else in a new file.
+    fn make_segment(&mut self, path: &Path, marks: &Marks) -> Result<(Current, u32), LogError> {
+        let spare = self.spares.take();
+        self.start.is_reused = spare.is_some();
+        let Some((spare, file)) = spare else {
+            let created = match self.options.fsync {
+                Fsync::Always => self.disk.create_for_syncs(path),
+                // Buffered writes, which the kernel can combine.
+                Fsync::EverySec | Fsync::No => self.disk.create(path),
+            };
+            let file = created.map_err(|error| LogError::io("create", path, error))?;
+            return self.start_segment(file, path.to_owned(), marks);
+        };
+        let begun = self.start_segment(file, path.to_owned(), marks).and_then(|(segment, crc)| {
+            segment.file.sync().map_err(|error| LogError::unsynced(&spare, error))?;
+            self.disk.rename(&spare, path).map_err(|error| LogError::io("rename", &spare, error))?;
+            Ok((Current { prepared: self.options.segment_bytes, ..segment }, crc))
+        });
+        begun.inspect_err(|_| self.spares.remove(&spare))
     }
 
     /// Writes a new segment's header and first batch, without syncing. Returns the segment and the batch's checksum.
@@ -496,7 +523,11 @@ impl Segments {
             if oldest.is_needed(marks) {
                 break;
             }
-            match self.disk.retire(&oldest.path).map_err(|error| LogError::io("remove", &oldest.path, error)) {
+            let is_kept = oldest.bytes >= self.options.segment_bytes
+                && oldest.bytes <= self.options.segment_bytes + RESERVE_BYTES
+                && self.spares.count() < self.spare_count_max();
+            let removed = if is_kept { self.spares.add(&oldest.path) } else { self.disk.retire(&oldest.path) };
+            match removed.map_err(|error| LogError::io("remove", &oldest.path, error)) {
                 Ok(()) => (),
                 // Some file systems need space to remove a file. Try again later.
                 Err(LogError::Full { .. }) => break,

@@ -4,6 +4,7 @@
 mod damage;
 mod failed_sync;
 mod full_disk;
+mod reuse;
 mod synced;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +36,12 @@ const MODES: [Fsync; 3] = [Fsync::Always, Fsync::EverySec, Fsync::No];
 const STEPS: u64 = 30;
 /// Random workloads per kind of fault.
 const SEEDS: u64 = 3;
+const REUSED_BYTES: u64 = 20_000;
 
 fn open(disk: &MemoryDisk, fsync: Fsync) -> Result<(NodeLog, Recovered), LogError> {
     let options = LogOptions { fsync, segment_bytes: 1500, accept_loss: false, memory_bytes: u64::MAX };
     NodeLog::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), options, b"boot".to_vec(), None)
+        .inspect(|(log, _)| log.reuse_segments(REUSED_BYTES))
 }
 
 /// Oldest first.
