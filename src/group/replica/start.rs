@@ -228,7 +228,7 @@ impl Replica {
         }
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (config, store) = (seed.raft_config.clone(), log.clone());
+        let (config, store) = (seed.raft_config.clone(), log.for_raft());
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
@@ -476,7 +476,7 @@ impl MetaReplica {
         // Nothing is read under a lease of the meta group, and its log stays small.
         let acks = Arc::new(Acks::new(&seed.raft_config));
         let network = seed.transport.network(group, acks.clone(), watch::channel(0).1);
-        let (config, store) = (seed.raft_config.clone(), log);
+        let (config, store) = (seed.raft_config.clone(), log.for_raft());
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {

@@ -231,6 +231,7 @@ impl NodeLog {
             key,
             tail,
             backing: Backing::Disk(self.queue.clone()),
+            gives_stubs: false,
             lease: Arc::default(),
             traced: Arc::default(),
         }
@@ -244,6 +245,7 @@ impl NodeLog {
             key,
             tail,
             backing: Backing::Memory { grown: Arc::default() },
+            gives_stubs: false,
             lease: Arc::default(),
             traced: Arc::default(),
         }

@@ -44,6 +44,8 @@ pub struct GroupLog {
     pub(super) key: LogKey,
     pub(super) tail: Arc<Mutex<Tail>>,
     pub(super) backing: Backing,
+    /// See [`Self::for_raft`].
+    pub(super) gives_stubs: bool,
     /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
     /// The sampled writes that wait to hear of their append and their commit.
@@ -67,6 +69,14 @@ impl Debug for GroupLog {
 }
 
 impl GroupLog {
+    /// The handle for openraft, whose reads without a limit in bytes get stubs (`committed.rs`).
+    ///
+    /// § At a start it reads the log for ids and memberships, 64 entries at a time. Their payloads could take more
+    /// memory than a full node has.
+    pub(crate) fn for_raft(&self) -> Self {
+        Self { gives_stubs: true, ..self.clone() }
+    }
+
     /// How many entries with a batch have been appended since the log was opened.
     pub(crate) fn batch_count(&self) -> u64 {
         self.tail.lock().batch_count
@@ -298,8 +308,13 @@ impl RaftLogReader<TypeConfig> for GroupLog {
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(&range);
-        let found = self.tail.lock().range(start, end).collect();
-        read(found).await
+        let found: Vec<_> = self.tail.lock().range(start, end).collect();
+        if !self.gives_stubs {
+            return read(found).await;
+        }
+        // The search may cover the whole log, and this thread also answers heartbeats.
+        tokio::task::coop::consume_budget().await;
+        Ok(found.into_iter().map(stub).collect())
     }
 
     /// Returns no entries if `start` is purged. A replication task that is shutting down may still ask for them, and an

@@ -214,3 +214,15 @@ fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
     let grown = status_bytes(&cluster.nodes[0], "VmHWM:").saturating_sub(empty);
     assert!(grown < 150 * MB, "{} MB", grown / MB);
 }
+
+#[test]
+fn a_start_looks_for_memberships_without_loading_the_entries_between() {
+    let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no"]);
+    let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());
+    (0..64).for_each(|_| fill(&mut connection, 0..1, 3 << 20));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let grown = status_bytes(&cluster.nodes[0], "VmHWM:").saturating_sub(empty);
+    assert!(grown < 100 * MB, "{} MB", grown / MB);
+}
