@@ -23,6 +23,8 @@ const WINDOW_ENTRIES: usize = 4;
 /// Entries that are full by their bytes are limited by bytes instead, so that they keep the disks busy: to this part of
 /// the node's working memory, and to what the log can rewrite when a group has lost its quorum.
 const WINDOW_PART: u64 = 16;
+/// The log counts a little more for each entry than the window does.
+const REWRITTEN_BYTES_MAX: u64 = WRITTEN_AGAIN_MAX - (16 << 10);
 /// No further entry is proposed while this many bytes are in flight. A follower of release 0.2 answers a heartbeat only
 /// when the entries before it are on disk, so a larger window would end leases during an upgrade.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -200,7 +202,7 @@ impl Collector {
     }
 
     fn fits_by_bytes(&self, in_flight_bytes: usize) -> bool {
-        let bytes_max = || WRITTEN_AGAIN_MAX.min(self.ledger.working_bytes() / WINDOW_PART);
+        let bytes_max = || REWRITTEN_BYTES_MAX.min(self.ledger.working_bytes() / WINDOW_PART);
         self.forming.bytes >= BATCH_BYTES_MAX && (in_flight_bytes + self.forming.bytes) as u64 <= bytes_max()
     }
 

@@ -32,8 +32,8 @@ use crate::raft::types::{Entry, LogId};
 
 /// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
 /// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a
-/// batch reads as all zeros, or has lost its header in a reused file, it cannot be told from unused space and is dropped
-/// without a report.
+/// batch reads as all zeros, or has lost its header in a reused file, it cannot be told from unused space and is
+/// dropped without a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DroppedTail {
     pub path: PathBuf,

@@ -18,6 +18,8 @@ pub struct Room {
     /// The size of the log's segments when the last one was started.
     log_bytes: AtomicU64,
     reusable_bytes: AtomicU64,
+    /// A snapshot was refused for lack of space.
+    tight: AtomicBool,
     lowered: Notify,
 }
 
@@ -31,6 +33,7 @@ impl Default for Room {
             least: 0.into(),
             log_bytes: 0.into(),
             reusable_bytes: 0.into(),
+            tight: false.into(),
             lowered: Notify::new(),
         }
     }
@@ -73,7 +76,11 @@ impl Room {
     pub(super) fn reusable_bytes(&self) -> u64 {
         let bytes = self.reusable_bytes.load(Ordering::Acquire);
         let is_ample = !self.has_ended() && !self.is_low() && self.free().saturating_sub(self.least()) / 2 >= bytes;
-        if is_ample { bytes } else { 0 }
+        if is_ample && !self.tight.load(Ordering::Acquire) { bytes } else { 0 }
+    }
+
+    pub(super) fn set_tight(&self, is_tight: bool) {
+        self.tight.store(is_tight, Ordering::Release);
     }
 
     pub(super) fn set_reusable_bytes(&self, bytes: u64) {

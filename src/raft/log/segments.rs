@@ -353,6 +353,10 @@ impl Segments {
     /// Removes the spares and updates the durable LSN file a last time, when the log stops.
     pub fn note_stop(&mut self) -> Result<(), LogError> {
         self.spares.trim(0);
+        // Release 0.4 would take the old bytes for a torn tail, and warn. On a full disk they are the reserve.
+        if let Some(current) = self.current.as_ref().filter(|_| self.start.is_reused && self.spare_count_max() > 0) {
+            let _ = current.file.cut(current.written);
+        }
         self.noted.write(self.durable_lsn)
     }
 
@@ -533,7 +537,7 @@ impl Segments {
                 Err(LogError::Full { .. }) => break,
                 Err(error) => return Err(error),
             }
-            self.room.give_back(oldest.bytes);
+            self.room.give_back(if is_kept { 0 } else { oldest.bytes });
             self.old.pop_front();
             self.sync_directory()?;
         }

@@ -210,7 +210,9 @@ impl Space {
     fn take_note(&self, free: u64, least: u64) {
         self.room.look(free, least);
         let now = Instant::now();
-        self.refused.lock().retain(|_, refused| refused.bytes > free && refused.holds(now));
+        let mut refusals = self.refused.lock();
+        refusals.retain(|_, refused| refused.bytes > free && refused.holds(now));
+        self.room.set_tight(!refusals.is_empty());
     }
 }
 

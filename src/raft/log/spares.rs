@@ -1,8 +1,8 @@
 //! *Spares*: segments that are no longer needed, kept under another name to be written over.
 //!
 //! A sync over blocks that were written before needs no journal commit, and no zeros ahead. A spare also saves the file
-//! system from freeing those blocks, which holds up all syncs. A file is created only if there is no spare, so spares do
-//! not raise the peak size of the log.
+//! system from freeing those blocks, which holds up all syncs. A file is created only if there is no spare, so spares
+//! add at most one segment to the log's peak size.
 //!
 //! * § A spare's old batches never pass for new ones: they have another salt and lower LSNs.
 //! * § A spare is written only after its renaming is durable, and gets a segment's name only after its new first batch

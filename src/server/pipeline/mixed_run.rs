@@ -160,19 +160,19 @@ impl Pipeline<'_, '_> {
     /// `None` if the request ends the run ahead of itself.
     fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
         let args = self.requests.get(index, self.bytes);
-        let dispatched =
-            match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), &mut Spare::default()) {
-                Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
-                _ if !may_mix => return None,
-                // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
-                Dispatch::AtReplica(read) => {
-                    match dispatch_keyed(read.target.row, &args, self.shared, self.session, &mut Spare::default()) {
-                        forwarded @ Dispatch::Forwarded { .. } => forwarded,
-                        _ => return None,
-                    }
+        let spare = &mut Spare::default();
+        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), spare) {
+            Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
+            _ if !may_mix => return None,
+            // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
+            Dispatch::AtReplica(read) => {
+                match dispatch_keyed(read.target.row, &args, self.shared, self.session, spare) {
+                    forwarded @ Dispatch::Forwarded { .. } => forwarded,
+                    _ => return None,
                 }
-                dispatched => dispatched,
-            };
+            }
+            dispatched => dispatched,
+        };
         match dispatched {
             // An evaluation would copy a large value several times. See also `end_of_batch`.
             Dispatch::Keyed(Keyed { target, .. }) | Dispatch::Forwarded { target, .. } => {

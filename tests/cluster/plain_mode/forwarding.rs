@@ -37,6 +37,16 @@ fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
 }
 
 #[test]
+fn each_command_of_a_forwarded_pipeline_is_checked_and_may_block() {
+    let (cluster, _, [origin, _]) = start();
+    let client = &mut cluster.nodes[origin].connect();
+    assert_eq!(say(client, "ACL SETUSER app on >secret ~own:* +@all -del ; AUTH app secret"), "OK ; OK");
+    let replies = say(client, "SET own:a 1 ; GET other ; DEL own:a ; INCR own:a ; BLPOP own:b 0.01 ; GET own:a");
+    let words: Vec<_> = replies.split(" ; ").filter_map(|reply| reply.split(' ').next()).collect();
+    assert_eq!(words, ["OK", "NOPERM", "NOPERM", "2", "(nil)", "2"]);
+}
+
+#[test]
 fn large_values_pass_in_both_directions_and_reads_see_the_writes_before_them() {
     let (cluster, _, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();

@@ -68,7 +68,9 @@ fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
     let written = node.log().matches("wrote a snapshot").count();
     assert!((1..=20).contains(&written), "{written} snapshots for 20 MB");
     // The meta group, which writes nothing, does not hold the segments that it shares; they go as others are begun.
-    let segments = || fs::read_dir(node.directory.join("log")).expect("reads").count() - 1;
+    let segments = || {
+        fs::read_dir(node.directory.join("log")).expect("reads").flatten().filter(|file| !is_spare(file)).count() - 1
+    };
     eventually(
         Duration::from_secs(20),
         || format!("{} segments are left", segments()),
@@ -77,6 +79,31 @@ fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
             segments() <= 7
         },
     );
+}
+
+fn is_spare(file: &fs::DirEntry) -> bool {
+    file.path().extension().is_some_and(|ending| ending == "spare")
+}
+
+#[test]
+fn two_old_segments_are_kept_and_written_over_and_a_kill_leaves_no_torn_end_in_them() {
+    let mut cluster = Cluster::start(1, &[SMALL_LOG, &["--disk-free-min", "16mb"]].concat());
+    let node = &mut cluster.nodes[0];
+    let directory = node.directory.join("log");
+    let spare_count = || fs::read_dir(&directory).expect("reads").flatten().filter(is_spare).count();
+    let has_taken_one = || {
+        let before = spare_count();
+        assert!(before <= 2, "twice --log-bytes-max");
+        write_large(node, 1, 200_000);
+        spare_count() < before
+    };
+    eventually(CATCH_UP_WAIT, || format!("{} spares", spare_count()), has_taken_one);
+    assert_eq!(node.ask(&["SET", "k0", "last"]).text(), "OK");
+    node.kill();
+    node.start();
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[0].ask(&["GET", "k0"]).text(), "last", "{VIOLATION}k0");
+    assert!(!cluster.nodes[0].log().contains("dropped the end of the log"));
 }
 
 /// After a restart it would not know what is committed, and could let go of none of it.

@@ -73,11 +73,17 @@ async fn old_bytes_are_no_torn_tail_and_hide_no_damage() {
 }
 
 #[tokio::test]
-async fn spares_go_before_the_disk_is_low() {
+async fn spares_go_for_a_refused_snapshot_and_before_the_disk_is_low() {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, Fsync::Always).unwrap();
     let mut replica = Replica::new(&node_log, KEYS[1]);
     churn(&mut replica, 0..30).await.unwrap();
+    assert!(!spares(&disk, DIRECTORY).is_empty());
+    node_log.room().set_tight(true);
+    replica.log.flush().await.unwrap();
+    assert!(spares(&disk, DIRECTORY).is_empty());
+    node_log.room().set_tight(false);
+    churn(&mut replica, 30..60).await.unwrap();
     assert!(!spares(&disk, DIRECTORY).is_empty());
     node_log.room().look(1000 + REUSED_BYTES, 1000);
     replica.log.flush().await.unwrap();
