@@ -247,6 +247,8 @@ async fn only_those_who_hold_segments_beyond_the_limit_pin_the_log() {
     for index in 0..40 {
         append(&mut busy, vec![entry(index, &[7; 1000])]).await;
     }
+    // The last segment is full, so the next record would begin another at some point below.
+    busy.flush().await.expect("syncs");
     assert_eq!(node_log.pins(1 << 20), [], "the log is no longer than it may be");
     let pinning =
         |bytes_max| node_log.pins(bytes_max).into_iter().map(|pin| (pin.group, pin.index)).collect::<Vec<_>>();
