@@ -68,9 +68,7 @@ fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
     let written = node.log().matches("wrote a snapshot").count();
     assert!((1..=20).contains(&written), "{written} snapshots for 20 MB");
     // The meta group, which writes nothing, does not hold the segments that it shares; they go as others are begun.
-    let segments = || {
-        fs::read_dir(node.directory.join("log")).expect("reads").flatten().filter(|file| !is_spare(file)).count() - 1
-    };
+    let segments = || fs::read_dir(node.directory.join("log")).expect("reads").count() - 1;
     eventually(
         Duration::from_secs(20),
         || format!("{} segments are left", segments()),
