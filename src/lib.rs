@@ -7,8 +7,8 @@
 //! # What belongs where
 //!
 //! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 3 are pure: apart from
-//! `clock`, `task`, `workers`, `platform`, `ledger`, `tls` and two timers of `script`, they use no clock, task, socket
-//! or file.
+//! `clock`, `task`, `workers`, `platform`, `ledger`, `spill`, `tls` and two timers of `script`, they use no clock,
+//! task, socket or file.
 //!
 //! | Layer | Module | Holds |
 //! |---|---|---|
@@ -25,6 +25,7 @@
 //! | 1 | [`tls`] | certificates and encrypted connections |
 //! | 2 | `rdb` | Redis's format for values and for whole files |
 //! | 2 | `search` | the engine of `FT.*`: definitions, queries, indexes, vectors, aggregates |
+//! | 2 | `spill` | the files that hold cold strings |
 //! | 3 | [`command`] | the command table, each command's function, the op codec, error replies |
 //! | 3 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
 //! | 4 | [`acl`] | ACL rules and files, and the check of a request against them |
@@ -85,6 +86,7 @@ pub mod server;
 #[cfg(test)]
 mod simulation;
 pub mod slot;
+mod spill;
 mod task;
 pub mod tls;
 mod transfer;

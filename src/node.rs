@@ -28,6 +28,8 @@
 //! | log writer (thread) | its queue | writes and syncs | `raft/log/writer.rs` |
 //! | log sync (thread) | files to sync | syncs for `everysec` | `raft/log/background_sync.rs` |
 //! | file removal (thread) | unlinked files | frees them in steps | `raft/log/removal.rs` |
+//! | sweep (thread) | a timer | spills strings, compacts their files | `group/state_machine/sweep.rs` |
+//! | spill disk (17 threads) | their queue | read cold strings; notice a hung disk | `spill/disk.rs` |
 //! | disk space | a timer | notices a shortage | `raft/log/space.rs` |
 //!
 //! The log is written by a thread, not by asynchronous I/O from the workers. That would halve the context switches but
@@ -52,6 +54,7 @@ mod redis_files;
 mod resident;
 mod rollback;
 mod serving;
+mod spilling;
 mod stopping;
 mod surroundings;
 mod users;
@@ -213,6 +216,7 @@ async fn serve(
 async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Result<Service, NodeError> {
     let config = &loaded.config;
     password::check(loaded, record).await?;
+    spilling::open_directory(config)?;
     loaded.names_bind.then(|| bind_file::keep(config)).transpose()?;
     let mut service = Service::begin(config);
     // The node may have to wait for others, which a script starts only after this start has returned.

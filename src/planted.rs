@@ -106,6 +106,18 @@ pub enum Bug {
     SearchAwaitsNoBackfill,
     /// A bucket that arrives or leaves does not turn stale.
     OwnershipLeavesNoMark,
+    /// A stub replaces a string that was written after the sweep picked the key.
+    SwapOverNewerValue,
+    SwapKeepsOldExpiry,
+    /// A fetched string is stored although its key was deleted meanwhile.
+    LateFetchRevivesKey,
+    /// A read that has met a stub looks its key up again after the wait.
+    LookupAfterFetch,
+    /// A string leaves memory although its write has failed.
+    StubBeforeItsWrite,
+    ColdChecksumIsIgnored,
+    /// A write's peak leaves out the strings that only a follower has to fetch.
+    PeakWithoutFetch,
 }
 
 /// Whether the guarantee is left out.

@@ -1,15 +1,18 @@
 //! Bounds the memory of ops before they are logged, by the declarations of their rows (`spec/peak.rs`). Hot path.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::command::cold_keys::read_keys;
 use crate::command::families::Extent;
 use crate::command::outline::Outline;
 use crate::command::parse::Argv;
 use crate::command::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Peak, PeakFn, Precision, SLACK_BYTES, Size, Sizing};
 use crate::command::{index_peak, table};
 use crate::keyspace::Keyspace;
+use crate::planted::{self, Bug};
 use crate::protocol::{ArgRange, Args};
 
 /// The words of a shorter body are not counted, since each takes at least four bytes of it.
@@ -29,6 +32,8 @@ pub(crate) struct Forecast {
     earlier: SmallVec<[Arc<Effects>; 4]>,
     effects: Effects,
     counts_indexes: bool,
+    /// The keys whose strings a replica may have to fetch, and the memory of those strings.
+    fetched: (BTreeSet<Vec<u8>>, u64),
 }
 
 /// Whether the op can add far more than its own size.
@@ -47,10 +52,17 @@ pub(crate) fn can_be_measured(op: Outline<'_>) -> bool {
 impl Forecast {
     /// § `earlier` must be collected before the keyspace is read, so that no entry is missing from both.
     pub fn new(level: u16, earlier: impl IntoIterator<Item = Arc<Effects>>) -> Self {
-        Self { level, earlier: earlier.into_iter().collect(), effects: Effects::default(), counts_indexes: true }
+        Self {
+            level,
+            earlier: earlier.into_iter().collect(),
+            effects: Effects::default(),
+            counts_indexes: true,
+            fetched: Default::default(),
+        }
     }
 
     /// For a committed entry. § Apply never waits for index entries, since their index can be suspended instead.
+    /// Fetches are left out too, because a replica knows what is cold there.
     pub fn without_indexes(level: u16) -> Self {
         Self { counts_indexes: false, ..Self::new(level, []) }
     }
@@ -79,7 +91,23 @@ impl Forecast {
             // `used_memory` is left out, because eviction scales a write by the indexes' real ratio.
             peak.kept_bytes += index_peak::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
         }
+        if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::PeakWithoutFetch) {
+            peak.fetched_bytes = self.add_fetches(op, keyspace);
+        }
         peak
+    }
+
+    /// § A string counts even if it is hot here: one appended byte can cost a follower all of it. 0 for a blind op.
+    #[inline(never)]
+    fn add_fetches(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> u64 {
+        let ((keys, sum), mut may_fetch) = (&mut self.fetched, false);
+        for key in read_keys(op) {
+            if let bytes @ 1.. = keyspace.maybe_cold_bytes(key) {
+                may_fetch = true;
+                *sum += if keys.insert(key.to_vec()) { bytes } else { 0 };
+            }
+        }
+        if may_fetch { *sum } else { 0 }
     }
 
     #[inline]

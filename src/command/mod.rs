@@ -18,6 +18,7 @@
 //! | `names.rs` | the names after `rename-command` |
 //! | `introspection/` | COMMAND and HELP |
 //! | `outline.rs` | what an op names, without applying it |
+//! | `cold_keys.rs` | which stored strings an op reads |
 //! | `feed.rs` | what an op is expected to give to blocked clients |
 //! | `request.rs` | planning or reading a routed request |
 //! | `forecast.rs` | upper bounds of the memory that ops need |
@@ -29,6 +30,7 @@
 
 #[cfg(test)]
 mod allocation_tests;
+mod cold_keys;
 mod errors;
 mod families;
 mod feed;
@@ -48,6 +50,7 @@ mod request;
 mod spec;
 pub mod table;
 
+pub(crate) use cold_keys::NeededStubs;
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
     HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,

@@ -129,6 +129,12 @@ impl Config {
             ("client-output-limit", self.client_output_limit, MB, 1024 * GB),
             ("script-memory-limit", self.script_memory_limit, MB, 64 * GB),
         ];
+        if self.spill_max.0 != 0 && !(128 * MB..=16384 * GB).contains(&self.spill_max.0) {
+            return Err(format!(
+                "spill-max: {} is not between 128mb and 16384gb; 0 turns spilling off",
+                self.spill_max
+            ));
+        }
         if (1..64 * MB).contains(&self.memory_limit.0) {
             return Err(format!("memory-limit: {} is below 64mb; 0 leaves the limit to the system", self.memory_limit));
         }

@@ -286,6 +286,7 @@ fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
     let dir = config.dir.clone().unwrap_or_default();
     for path in [
         &mut config.unixsocket,
+        &mut config.spill_dir,
         &mut config.logfile,
         &mut config.pidfile,
         &mut config.aclfile,

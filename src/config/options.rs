@@ -233,6 +233,13 @@ pub struct Config {
     /// short of space, the group refuses writes.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub disk_free_min: ByteSize,
+    /// Most disk space for strings that do not fit in memory. The node then holds up to half of this beside its memory.
+    /// 0 keeps all data in memory.
+    #[arg(long, default_value = "0", value_name = "SIZE", help_heading = "Storage")]
+    pub spill_max: ByteSize,
+    /// Directory for those strings, on a local SSD. Nothing in it outlasts the process [default: data-dir].
+    #[arg(long, value_name = "DIR", value_parser = parse_optional_path, help_heading = "Storage")]
+    pub spill_dir: Option<PathBuf>,
     /// Keep old snapshots and log files for this long, such as 6h, so that `kvorum backup --until` can go back that
     /// far. They are deleted earlier if the disk runs short. 0 keeps none.
     #[arg(long, default_value = "0", value_name = "DURATION", help_heading = "Storage")]
@@ -461,6 +468,10 @@ impl Default for Config {
 }
 
 impl Config {
+    pub(crate) fn spill_directory(&self) -> &PathBuf {
+        self.spill_dir.as_ref().unwrap_or(&self.data_dir)
+    }
+
     pub fn peer_port(&self) -> u16 {
         self.peer_port.unwrap_or_else(|| self.port_above(PEER_PORT_OFFSET))
     }

@@ -24,6 +24,8 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "log-segment-bytes",
             "log-bytes-max",
             "disk-free-min",
+            "spill-max",
+            "spill-dir",
             "history",
         ],
     ),

@@ -34,9 +34,12 @@ fn digest_of(record: &Record, database: u8, hasher: MemberHasher) -> u64 {
     key.update(traits.shape.further_number().as_slice());
     key.update(record.key());
     let mut value = crc32fast::Hasher::new();
-    match (record.collection(hasher), record.value()) {
-        (None, Value::Slice(bytes)) => value.update(bytes),
-        (None, Value::Shared(shared)) => shared.slices(0..shared.len()).for_each(|slice| value.update(slice)),
+    match (record.collection(hasher), record.place()) {
+        (None, Some(place)) => value = crc32fast::Hasher::new_with_initial(place.crc32),
+        (None, None) => match record.value() {
+            Value::Slice(bytes) => value.update(bytes),
+            Value::Shared(shared) => shared.slices(0..shared.len()).for_each(|slice| value.update(slice)),
+        },
         (Some(collection), _) => {
             for (part, tree) in (0u64..).zip(collection.parts()) {
                 for element in tree.iter() {

@@ -111,7 +111,7 @@ impl<'a> Entry<'a> {
             self.record.shape().encoding()
         } else if self.record.traits().edited {
             Encoding::Raw
-        } else if self.value().as_slice().is_some_and(is_canonical_i64) {
+        } else if self.value_len() <= I64_DIGITS_MAX && self.value().as_slice().is_some_and(is_canonical_i64) {
             Encoding::Int
         } else if self.value_len() <= EMBSTR_BYTES_MAX {
             Encoding::Embstr

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `store`, `locked` | the keyspace, its counters, and the ways to lock buckets |
 //! | `storage/` | how keys and strings lie in memory |
+//! | `cold/` | strings that have left memory |
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `index_marks`, `kept` | what has changed for the search indexes, and the records that they keep |
@@ -17,6 +18,7 @@
 //! | `scan`, `expiry`, `field_expiry`, `digest` | walks over all keys, and over due fields |
 
 mod attached;
+mod cold;
 mod collection;
 #[cfg(test)]
 mod collection_tests;
@@ -47,6 +49,10 @@ mod transfer;
 mod tree;
 pub mod types;
 
+pub(crate) use cold::{
+    ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, Run, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Segment, Swap,
+    Urgency, Usage,
+};
 pub(crate) use collection::INSERTED_AT_ONCE;
 pub use collection::{Collection, CollectionType, MemberHasher};
 pub use dice::Dice;
@@ -75,6 +81,6 @@ pub(crate) use terms::Key;
 pub use terms::{Applied, KeyAddress, Marking, Position, SlotState, Time, Value};
 
 pub use crate::hash_secret::HashSecret;
-pub(crate) use transfer::ParkedCapture;
 pub use transfer::{BucketExport, Delta, Encoded, Image, ImageKey, ImportError, SnapshotCapture};
+pub(crate) use transfer::{ParkedCapture, ReadAhead};
 pub use tree::{Elements, Tree};

@@ -52,9 +52,11 @@ impl Scratch {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
     }
 
-    /// § An op must follow the same links on the copy as on the source; see `links.rs`.
+    /// § An op must follow the same links on the copy as on the source; see `links.rs`. Its peak must include
+    /// the same fetches.
     pub(crate) fn link_like(&self, source: &Keyspace) {
         self.keyspace.is_copy_of_part.store(!source.links_across_slots(), Relaxed);
+        self.keyspace.set_any_replica_spills(source.does_any_replica_spill());
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -201,6 +201,8 @@ impl Keyspace {
             SlotState::Owned => word.fetch_or(bit, Release),
             SlotState::Absent => word.fetch_and(!bit, Release),
         };
+        // A snapshot ends with this call, so its last string is whole.
+        self.context.cold.growing.store(0, Relaxed);
     }
 
     /// Whether requests for the slot may be tried here.
@@ -425,6 +427,9 @@ impl Keyspace {
             SlotState::Owned => bucket.size,
             SlotState::Absent => Size { bytes: bucket.size.bytes, ..Size::default() },
         };
+        if let Some(sizes) = &mut bucket.cold {
+            self.context.cold.report(sizes);
+        }
         if size != bucket.reported {
             self.report(cell, bucket, size);
         }

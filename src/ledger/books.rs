@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::ledger::capacity::{Lasting, reserve_bytes, working_bytes};
+use crate::ledger::capacity::{Lasting, Spilled, reserve_bytes, working_bytes};
 use crate::ledger::connections::kept_free_bytes;
 use crate::ledger::grant::{Held, Part};
 use crate::platform::MemoryGauge;
@@ -42,6 +42,9 @@ pub(crate) struct Balance {
     pub data_bytes: u64,
     /// The most `data_bytes` that the node can hold. § It ignores grants, whose holders wait or give up instead.
     pub capacity_bytes: u64,
+    /// The part of the capacity that is on the spill disk.
+    pub cold_capacity_bytes: u64,
+    pub spilled: Spilled,
     /// The charge beside the data and the grants, and the part of it that no pass has tried to return yet.
     pub overhead_bytes: u64,
     pub gap_bytes: u64,
@@ -65,6 +68,7 @@ struct Books {
     block_bytes: Option<u64>,
     data_bytes: u64,
     shared_bytes: u64,
+    spilled: Spilled,
     /// Zeros count as data, but take no memory. § Gaps would hide them, so only a pass lowers this figure.
     hollow_bytes: u64,
     /// The data's growth since the measurement. Only that can be hollow: a size that has fallen may be noted late.
@@ -129,6 +133,10 @@ impl Ledger {
         (books.data_bytes, books.shared_bytes) = (data_bytes, shared_bytes);
     }
 
+    pub fn note_spilled(&self, spilled: Spilled) {
+        self.books.lock().spilled = spilled;
+    }
+
     /// A defragmentation pass has ended, and the free pages are returned. `freed_bytes` of data went while it ran.
     pub fn note_pass(&self, freed_bytes: u64) {
         let mut books = self.books.lock();
@@ -188,6 +196,16 @@ impl Ledger {
 }
 
 impl Balance {
+    /// The capacity for the data in memory.
+    pub fn hot_capacity_bytes(&self) -> u64 {
+        self.capacity_bytes - self.cold_capacity_bytes
+    }
+
+    /// What the capacity grows to if all further data can spill.
+    pub fn capacity_bytes_max(&self) -> u64 {
+        self.capacity_bytes.max(self.hot_capacity_bytes() + self.spilled.room_bytes)
+    }
+
     /// The most that one asker can get. It does not say how its bytes are divided, so they have to fit in one block.
     pub fn grantable_bytes(&self) -> i64 {
         self.free_bytes.min(signed(self.block_bytes))
@@ -227,7 +245,7 @@ impl Books {
         let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
         self.unmeasured_bytes = 0;
         // § Shared copies take their memory at a restart, so they are not hollow.
-        let solid_bytes = self.charge_bytes.unwrap_or(u64::MAX).saturating_add(self.shared_bytes);
+        let solid_bytes = self.charge_bytes.unwrap_or(u64::MAX).saturating_add(self.shared_bytes + self.spilled.bytes);
         let bytes_max = self.hollow_bytes.saturating_add(std::mem::take(&mut self.grown_bytes));
         self.hollow_bytes =
             self.data_bytes.saturating_sub(solid_bytes).clamp(self.hollow_bytes, bytes_max).min(self.data_bytes);
@@ -246,23 +264,27 @@ impl Books {
     }
 
     fn balance(&self) -> Balance {
-        let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, .. } = *self;
+        let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, spilled, .. } = *self;
         let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), working_bytes(limit_bytes));
         let (granted_bytes, lasting_bytes) = (part_bytes.iter().sum::<u64>(), self.lasting.bytes(limit_bytes));
         let charge_bytes = match self.charge_bytes {
             Some(bytes) => bytes.saturating_add(self.unmeasured_bytes),
-            None => data_bytes + granted_bytes - self.promised_bytes,
+            None => (data_bytes + granted_bytes - self.promised_bytes).saturating_sub(spilled.bytes),
         };
         let hollow_bytes = self.hollow_bytes.min(data_bytes);
-        let overhead_bytes = (charge_bytes + hollow_bytes).saturating_sub(data_bytes + granted_bytes);
+        let overhead_bytes = (charge_bytes + hollow_bytes + spilled.bytes).saturating_sub(data_bytes + granted_bytes);
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
+        let hot_bytes = limit_bytes.saturating_sub(kept_bytes + lasting_bytes);
+        let cold_capacity_bytes = spilled.capacity_bytes(hot_bytes);
         Balance {
             limit_bytes,
             reserve_bytes,
             working_bytes,
             charge_bytes,
             data_bytes,
-            capacity_bytes: limit_bytes.saturating_sub(kept_bytes + lasting_bytes) + hollow_bytes,
+            capacity_bytes: hot_bytes + hollow_bytes + cold_capacity_bytes,
+            cold_capacity_bytes,
+            spilled,
             overhead_bytes,
             gap_bytes: overhead_bytes.saturating_sub(lasting_bytes),
             free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(self.promised_bytes)),

@@ -13,6 +13,18 @@ const RISE_TIME: Duration = Duration::from_secs(8);
 /// A pass that leaves the node short takes at least this part of the working room from the capacity.
 const STEP_PART: u64 = 8;
 
+/// This part of the memory for data stays for the hot ones among the strings that can spill.
+const HOT_PART: u64 = 4;
+
+/// The data that is on the spill disk, or could go there.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Spilled {
+    pub bytes: u64,
+    pub spillable_bytes: u64,
+    /// How large `bytes` may become.
+    pub room_bytes: u64,
+}
+
 /// The overhead that the capacity allows for.
 #[derive(Debug, Default)]
 pub(super) struct Lasting {
@@ -27,6 +39,13 @@ pub(super) fn reserve_bytes(limit_bytes: u64) -> u64 {
 /// What a full node keeps free for grants and for new gaps.
 pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
     ((24 << 20) + limit_bytes / 16).min(limit_bytes / 6)
+}
+
+impl Spilled {
+    /// What spilling adds to a capacity in memory of `hot_bytes`. § It does not depend on how far the sweep has come.
+    pub(super) fn capacity_bytes(self, hot_bytes: u64) -> u64 {
+        (self.bytes + self.spillable_bytes).saturating_sub(hot_bytes / HOT_PART).min(self.room_bytes.max(self.bytes))
+    }
 }
 
 impl Lasting {

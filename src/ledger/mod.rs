@@ -23,6 +23,7 @@ mod grant;
 mod transfers;
 
 pub(crate) use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
+pub(crate) use capacity::Spilled;
 pub(crate) use connections::CountedConnection;
 pub(crate) use grant::{Grant, Part};
 pub(crate) use transfers::{Patience, STALL_POLL, TransferGrant};

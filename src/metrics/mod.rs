@@ -13,6 +13,7 @@ mod handles;
 mod latency;
 mod names;
 mod pubsub;
+mod spill;
 mod write_stages;
 
 pub use commands::{CommandCounts, CommandStats, ErrorStats};
@@ -20,5 +21,6 @@ pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
+pub(crate) use spill::SpillFigures;
 pub use write_stages::WriteStage;
 pub(crate) use write_stages::{COMMIT_TIMES, StageTimes, WriteStages};

@@ -26,6 +26,18 @@ pub(super) const REMOTE_SESSIONS: &str = "kvorum_remote_sessions";
 pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
 pub(super) const MEMORY_KEYSPACE_BYTES: &str = "kvorum_memory_keyspace_bytes";
 pub(super) const MEMORY_MAX_BYTES: &str = "kvorum_memory_max_bytes";
+pub(super) const SPILL_MAX_BYTES: &str = "kvorum_spill_max_bytes";
+pub(super) const SPILL_COLD_KEYS: &str = "kvorum_spill_cold_keys";
+pub(super) const SPILL_COLD_BYTES: &str = "kvorum_spill_cold_bytes";
+pub(super) const SPILL_HOT_BYTES: &str = "kvorum_spill_hot_bytes";
+pub(super) const SPILL_FILE_BYTES: &str = "kvorum_spill_file_bytes";
+pub(super) const SPILL_STOPPED: &str = "kvorum_spill_stopped";
+pub(super) const SPILL_READS: &str = "kvorum_spill_reads_total";
+pub(super) const SPILL_READ_MICROSECONDS: &str = "kvorum_spill_read_microseconds_total";
+pub(super) const SPILL_WRITTEN_BYTES: &str = "kvorum_spill_written_bytes_total";
+pub(super) const SPILL_COMPACTED_BYTES: &str = "kvorum_spill_compacted_bytes_total";
+pub(super) const SPILL_WRITE_ERRORS: &str = "kvorum_spill_write_errors_total";
+pub(super) const SPILL_STALLS: &str = "kvorum_spill_stalls_total";
 pub(super) const MEMORY_LIMIT_BYTES: &str = "kvorum_memory_limit_bytes";
 pub(super) const WORKER_STRETCH_SECONDS: &str = "kvorum_worker_stretch_seconds";
 pub(super) const MEMORY_CHARGE_BYTES: &str = "kvorum_memory_charge_bytes";
@@ -146,6 +158,18 @@ static METRICS: &[(&str, Described, &str)] = &[
     (MEMORY_GRANTED_BYTES, Gauge, "Memory that is granted to buffers and to work in progress, by part."),
     (MEMORY_LOG_BYTES, Gauge, "Memory of the replicas' logs, which maxmemory does not cover."),
     (MEMORY_CLIENTS_BYTES, Gauge, "Memory of client buffers, which maxmemory does not cover."),
+    (SPILL_MAX_BYTES, Gauge, "The most space for cold strings: spill-max, or 0 if nothing spills."),
+    (SPILL_COLD_KEYS, Gauge, "Keys whose strings are on the spill disk."),
+    (SPILL_COLD_BYTES, Gauge, "The part of the data that is on the spill disk."),
+    (SPILL_HOT_BYTES, Gauge, "Strings in memory that could spill."),
+    (SPILL_FILE_BYTES, Gauge, "Size of the spill files, with the space of replaced strings."),
+    (SPILL_STOPPED, Gauge, "1 while nothing spills because the disk is full or a write has failed."),
+    (SPILL_READS, Counter, "Reads of the spill disk."),
+    (SPILL_READ_MICROSECONDS, Counter, "Time that those reads took, with their wait in the queue."),
+    (SPILL_WRITTEN_BYTES, Counter, "Bytes written to the spill disk, compaction included."),
+    (SPILL_COMPACTED_BYTES, Counter, "Bytes that compaction has moved."),
+    (SPILL_WRITE_ERRORS, Counter, "Failed writes to the spill disk."),
+    (SPILL_STALLS, Counter, "Times that a worker waited for the spill disk. More than 0 is a bug."),
     (
         DISK_FULL,
         Gauge,

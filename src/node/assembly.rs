@@ -21,6 +21,7 @@ use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storag
 use crate::group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use crate::keyspace::HashSecret;
 use crate::node::NodeError;
+use crate::node::spilling::with_sweep;
 use crate::raft::{
     self, Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, promise,
 };
@@ -148,7 +149,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let identity = (file.record.node, file.record.key_state());
     let peers = transport_config(config, parameters.clone(), room.clone(), identity, &topology, disk.clone());
     let (level, timers) = (peers.level.clone(), timers(config));
-    let memory = Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
+    let memory = Arc::new(with_sweep(MemoryAccounts::new(parameters.clone(), level.clone()), config, storage)?);
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();

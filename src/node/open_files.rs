@@ -7,6 +7,7 @@
 use super::NodeError;
 use crate::config::Config;
 use crate::platform::raise_open_files_limit;
+use crate::spill::segment_count_max;
 
 /// File descriptors reserved for log segments, snapshots (written, sent and received), peers, the HTTP port, and each
 /// worker thread's poller.
@@ -16,7 +17,7 @@ const OPEN_FILES_MAX: u64 = 1_000_000 + RESERVED;
 
 /// Lowers `maxclients` if need be; returns the most that it may be set to later.
 pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
-    let most = clients_max(raise_open_files_limit(OPEN_FILES_MAX))?.div_ceil(port_count(config));
+    let most = clients_max(limit_beside_spilling(config)?)?.div_ceil(port_count(config));
     if config.maxclients > most {
         tracing::warn!(
             asked_for = config.maxclients,
@@ -31,8 +32,19 @@ pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
 
 /// How many side links to peers may be open: a quarter of the reserve, and what `maxclients` leaves unused.
 pub fn side_links_max(config: &Config) -> usize {
-    let for_clients = clients_max(raise_open_files_limit(OPEN_FILES_MAX)).unwrap_or(0);
+    let for_clients = limit_beside_spilling(config).and_then(clients_max).unwrap_or(0);
     (RESERVED / 4) as usize + for_clients.saturating_sub(config.maxclients.saturating_mul(port_count(config))) as usize
+}
+
+/// Each segment of cold strings stays open.
+fn limit_beside_spilling(config: &Config) -> Result<u64, NodeError> {
+    let (limit, count) = (raise_open_files_limit(OPEN_FILES_MAX), segment_count_max(config.spill_max.0));
+    if count > 0 && limit <= RESERVED + count {
+        return Err(
+            format!("spill-max needs {count} open files more than the limit of {limit} leaves (ulimit -n)").into()
+        );
+    }
+    Ok(limit - count)
 }
 
 /// The Sentinel port admits `maxclients` connections of its own.

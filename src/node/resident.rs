@@ -103,17 +103,19 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
 fn read(shared: &Shared) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
     for group in shared.replication.replicas.groups() {
-        reading.data_bytes += group.used_bytes() + group.keyspace().moving_bytes();
+        let bytes = group.used_bytes() + group.keyspace().moving_bytes();
+        reading.data_bytes += bytes.saturating_sub(group.keyspace().cold_size().bytes);
         reading.keys += group.keyspace().counters().keys;
     }
     reading
 }
 
-/// A sum that rises by about the keys that are deleted or evicted.
+/// A sum that rises by about the keys that are deleted, evicted or spilled.
 fn freed_bytes(shared: &Shared) -> u64 {
     // Keys that grow lower the sum, so it starts high.
     shared.replication.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
-        sum.wrapping_add(group.keyspace().turnover().created_bytes).wrapping_sub(group.keyspace().bytes())
+        let keyspace = group.keyspace();
+        sum.wrapping_add(keyspace.turnover().created_bytes + keyspace.cold_size().bytes).wrapping_sub(keyspace.bytes())
     })
 }
 

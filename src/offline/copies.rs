@@ -8,8 +8,9 @@ use std::sync::Arc;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::collections::SortedMap;
-use crate::group::{GroupState, Head, apply_entry, newest_bucket, restore_offline};
+use crate::group::{GroupState, Head, Sweep, apply_entry, newest_bucket, restore_offline};
 use crate::keyspace::{HashSecret, Keyspace};
+use crate::ledger::POLL_INTERVAL;
 use crate::offline::chains::Chain;
 use crate::offline::directory::{Directory, Source, flush_stamp_of};
 use crate::offline::end::RecoveryEnd;
@@ -24,6 +25,13 @@ pub struct Replay<'a> {
     pub flushed_at: Option<Timestamp>,
     /// The indexes of the entries that are still to be applied.
     left: Range<u64>,
+}
+
+/// What each replay starts with.
+#[derive(Clone, Copy)]
+pub(super) struct Blank<'a> {
+    pub secret: HashSecret,
+    pub sweep: Option<&'a Arc<Sweep>>,
 }
 
 pub struct Choice<'a> {
@@ -51,7 +59,12 @@ pub enum Obstacle {
 ///
 /// § Copies are compared as in an election, by the ballot and then the index of their last entry, even if that entry is
 /// after `end`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
-pub fn choose<'a>(group: GroupId, directories: &'a [Directory], secret: HashSecret, end: &RecoveryEnd) -> Choice<'a> {
+pub(super) fn choose<'a>(
+    group: GroupId,
+    directories: &'a [Directory],
+    blank: Blank<'_>,
+    end: &RecoveryEnd,
+) -> Choice<'a> {
     let until = end.time;
     let (mut ranked, mut obstacle, mut later_stamps) = (Vec::new(), None, Vec::new());
     for source in directories.iter().flat_map(|directory| directory.sources_of(group)) {
@@ -72,7 +85,7 @@ pub fn choose<'a>(group: GroupId, directories: &'a [Directory], secret: HashSecr
     let latest = chains.map(|(_, chain)| chain.last()).max().max(ranked.first().and_then(|(last, _)| *last));
     let mut replay = None;
     for (last, source) in ranked {
-        match Replay::begin(group, source, secret, until) {
+        match Replay::begin(group, source, blank, until) {
             Ok(begun) if (last == latest && later_stamps.is_empty()) || begun.passes_time() => {
                 return Choice { group, replay: Some(begun), obstacle: None };
             }
@@ -127,15 +140,11 @@ impl<'a> Replay<'a> {
         finish_replays(self.source.directory, [self].into_iter())
     }
 
-    fn begin(
-        group: GroupId,
-        source: Source<'a>,
-        secret: HashSecret,
-        until: Option<Timestamp>,
-    ) -> Result<Self, Obstacle> {
-        let state = GroupState::new(group, ReplicaId::default(), random::draw_u64(), Keyspace::new(secret), None);
+    fn begin(group: GroupId, source: Source<'a>, blank: Blank<'_>, until: Option<Timestamp>) -> Result<Self, Obstacle> {
+        let state = GroupState::new(group, ReplicaId::default(), random::draw_u64(), Keyspace::new(blank.secret), None);
         let replay =
             Self { source, state: Arc::new(state), flushed_at: None, left: source.first_index()..source.end() };
+        blank.sweep.into_iter().for_each(|sweep| sweep.join(&replay.state));
         let (state, Some(snapshot)) = (&replay.state, source.snapshot) else { return Ok(replay) };
         restore_offline(snapshot.reader()?, state)?;
         // § A snapshot's buckets were captured at different times. They are consistent only once the replay has passed
@@ -156,6 +165,9 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, entry: &Entry) -> io::Result<()> {
+        while self.state.room.is_ahead_of_sweep() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
         apply_entry(&self.state, entry)?;
         self.state.keyspace.reclaim(usize::MAX);
         self.left.start += 1;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{io, slice, thread};
@@ -10,9 +11,9 @@ use crate::clock::Timestamp;
 use crate::cluster::{GroupId, Topology};
 use crate::collections::{CollectTree, SortedMap};
 use crate::config::Storage;
-use crate::group::{Held, SlotTable};
+use crate::group::{Held, SlotTable, Sweep};
 use crate::keyspace::{HashSecret, Image};
-use crate::offline::copies::{Choice, Obstacle, Replay, choose, finish_replays};
+use crate::offline::copies::{Blank, Choice, Obstacle, Replay, choose, finish_replays};
 use crate::offline::directory::{Adoption, Directory};
 use crate::offline::end::RecoveryEnd;
 use crate::offline::files::has_history_before;
@@ -73,14 +74,15 @@ pub(crate) fn salvage_directories(
     paths: &[PathBuf],
     wanted: SlotSet,
     end: &RecoveryEnd,
+    sweep: Option<&Arc<Sweep>>,
 ) -> Result<Salvage, SalvageError> {
     let since = Timestamp(end.time.unwrap_or_else(Timestamp::wall_now).as_ms() - CLOCK_MARGIN_MS);
-    let recent = salvage_since(paths, since, wanted, end);
+    let recent = salvage_since(paths, since, wanted, end, sweep);
     if recent.as_ref().is_ok_and(|found| !found.has_gaps) || !paths.iter().any(|path| has_history_before(path, since)) {
         return recent;
     }
     drop(recent);
-    salvage_since(paths, Timestamp(0), wanted, end)
+    salvage_since(paths, Timestamp(0), wanted, end, sweep)
 }
 
 fn salvage_since(
@@ -88,6 +90,7 @@ fn salvage_since(
     since: Timestamp,
     wanted: SlotSet,
     end: &RecoveryEnd,
+    sweep: Option<&Arc<Sweep>>,
 ) -> Result<Salvage, SalvageError> {
     let until = end.time;
     let directories = paths.iter().map(|path| Directory::read(path, since, end)).collect::<io::Result<Vec<_>>>()?;
@@ -102,7 +105,8 @@ fn salvage_since(
     }
     let groups: BTreeSet<_> = directories.iter().flat_map(Directory::groups).collect_tree();
     let groups: Vec<_> = groups.into_iter().filter(|group| may_supply(*group, wanted, &topology)).collect();
-    let mut choices = replay_groups(&groups, &directories, HashSecret(topology.hash_secret()), end)?;
+    let mut choices =
+        replay_groups(&groups, &directories, Blank { secret: HashSecret(topology.hash_secret()), sweep }, end)?;
     let copies = take_images(&mut choices, wanted, &topology, until)?;
 
     let obstacle_of = |group| choices.iter().find(|choice| choice.group == group)?.obstacle.as_ref();
@@ -178,14 +182,14 @@ fn may_supply(group: GroupId, wanted: SlotSet, topology: &Topology) -> bool {
 fn replay_groups<'a>(
     groups: &[GroupId],
     directories: &'a [Directory],
-    secret: HashSecret,
+    blank: Blank<'_>,
     end: &RecoveryEnd,
 ) -> io::Result<Vec<Choice<'a>>> {
     let until = end.time;
     let is_outdated =
         |replay: &Replay<'_>| !replay.passes_time() && Some(replay.state.stamp().saturating_add(SILENCE_MAX)) < until;
     let replay_share = |share: &[GroupId]| -> io::Result<Vec<Choice<'a>>> {
-        let mut choices: Vec<_> = share.iter().map(|group| choose(*group, directories, secret, end)).collect();
+        let mut choices: Vec<_> = share.iter().map(|group| choose(*group, directories, blank, end)).collect();
         for directory in directories {
             finish_replays(directory, choices.iter_mut().filter_map(|choice| choice.replay.as_mut()))?;
         }

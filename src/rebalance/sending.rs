@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MoveId, MoveState};
 use crate::group::{Attempt, Group, Held, MoveOp, checksum_of};
-use crate::keyspace::{Delta, Encoded};
+use crate::keyspace::{Delta, Encoded, Fetch, Urgency};
 use crate::ledger::{Ledger, Patience};
 use crate::raft::halts;
 use crate::rebalance::exports::Exports;
@@ -240,6 +240,7 @@ impl<'a> Sending<'a> {
                     Encoded::All => break,
                     Encoded::Full => self.send_page().await?,
                     Encoded::Paused => tokio::task::yield_now().await,
+                    Encoded::Cold => self.fetch().await.ok_or(SendingError::NoMemory)?,
                 }
             }
             if self.pace == Pace::Limited {
@@ -256,6 +257,14 @@ impl<'a> Sending<'a> {
         self.exports.end_pass();
         self.check()?;
         Ok(bytes)
+    }
+
+    /// `None` if the exports were dropped.
+    async fn fetch(&mut self) -> Option<()> {
+        let places = self.exports.with(|held| Some(held.deltas.last_mut()?.next_places()))?;
+        let urgency = if self.pace == Pace::Limited { Urgency::Background } else { Urgency::Awaited };
+        let strings = Fetch::begin(places, urgency).await;
+        self.exports.with(|held| held.deltas.last_mut().map(|delta| delta.supply(strings)))
     }
 
     async fn send_page(&mut self) -> Result<(), SendingError> {

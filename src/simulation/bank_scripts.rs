@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use crate::cluster::GroupId;
-use crate::command::{Target, key_slot_of, table};
+use crate::command::{ReadOutcome, Target, key_slot_of, table};
 use crate::group::set_probe;
 use crate::keyspace::{Keyspace, Time};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
@@ -222,9 +222,14 @@ impl Probed {
         let (args, mut reply) = (args.args(), Reply::new(Protocol::Resp2));
         let row = table::resolve(&args).expect("MGET is a command");
         let target = Target { row, key_slot: KeySlot::of_key(&args[1]), is_joint: key_slot_of(row, &args).is_err() };
-        if target.read(&args, keyspace, 0, time, &mut reply).is_none() {
+        let Some(outcome) = target.read(&args, keyspace, 0, time, &mut reply) else {
             self.turned_away += 1;
-        } else if self.violation.is_none() {
+            return;
+        };
+        if let ReadOutcome::Compute(job) = outcome {
+            job.run(&mut reply);
+        }
+        if self.violation.is_none() {
             self.violation = answers_of(reply.buffer(), 1).and_then(|mut answers| view_of(&answers.remove(0)?)).err();
         }
     }

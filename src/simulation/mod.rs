@@ -12,6 +12,7 @@ mod bank;
 mod bank_clients;
 mod bank_scripts;
 mod client;
+mod cold_scripts;
 mod collection_scripts;
 mod eviction_scripts;
 mod exact_clients;

@@ -106,6 +106,7 @@ impl Machine {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
             maxmemory_policy,
             memory_limit: ByteSize(self.scenario.memory_limit),
+            spill_max: ByteSize(u64::from(self.scenario.spills) << 30),
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
             cluster_enabled: self.scenario.clients == ClientKind::Cluster,
             node_down_after,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::planted::{Bug, plant};
 use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::cold_scripts::COLD_READS;
 use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
 use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
@@ -144,6 +145,8 @@ const BUGS: &[Row] = &[
     row(Bug::SearchAwaitsNoCut, SEARCHES, 1, &[DISAGREE]),
     row(Bug::SearchAwaitsNoBackfill, SEARCHES, 1, &[DISAGREE]),
     row(Bug::OwnershipLeavesNoMark, SEARCHES, 1, &[DISAGREE]),
+    // The other bugs of spilling need no cluster; see `spill/tests.rs` and `command/cold_keys.rs`.
+    row(Bug::LookupAfterFetch, COLD_READS, 1, &["a read saw the write behind it"]),
 ];
 
 /// A short run plants only this bug, which shows quickly.

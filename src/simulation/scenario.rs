@@ -32,6 +32,8 @@ pub struct Scenario {
     pub eviction: Option<(u64, EvictionPolicy)>,
     /// `memory-limit`; 0 for none.
     pub memory_limit: u64,
+    /// See `cold_scripts.rs`.
+    pub spills: bool,
     /// From the nodes' first start until all is well.
     pub found: fn(&mut World) -> Result<(), String>,
     /// After it everything works again, and what clients were told is checked.
@@ -77,6 +79,7 @@ impl Scenario {
             slow_ms: 4,
             eviction: None,
             memory_limit: 0,
+            spills: false,
             found: World::until_well,
             disturb: faults::drawn,
         }
@@ -90,7 +93,8 @@ impl Scenario {
     /// The scenario for an exploratory seed. In every fifth seed the log is not synced before each acknowledgement, so
     /// a node that loses power may lose entries that only it has, and must join anew. Every tenth seed has no leases:
     /// the invariants about leases then hold trivially, and reads are judged only by the clients' replies. Three seeds
-    /// in ten have plain clients, one of them with a single group.
+    /// in ten have plain clients, one of them with a single group. In every third exploratory seed, strings
+    /// spill.
     pub const fn of_seed(seed: u64) -> Self {
         let fsync = match seed % 10 {
             4 => Fsync::No,
@@ -103,6 +107,6 @@ impl Scenario {
             8 => Self { groups: Some(1), ..Self::plain() },
             _ => Self::drawn(),
         };
-        Self { fsync, read_mode, ..cluster }
+        Self { fsync, read_mode, spills: seed > 10 && seed.is_multiple_of(3), ..cluster }
     }
 }

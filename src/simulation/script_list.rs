@@ -1,6 +1,7 @@
 //! The list of all scripted scenarios.
 
 use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_OUTCOMES, COLD_READS};
 use crate::simulation::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
 };
@@ -32,7 +33,7 @@ use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 69] = [
+pub const SCRIPTS: [Scenario; 75] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -102,4 +103,10 @@ pub const SCRIPTS: [Scenario; 69] = [
     UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
     SEARCHES,
+    COLD_FAULTS,
+    COLD_BANK,
+    COLD_MIXED,
+    COLD_MEMORY,
+    COLD_OUTCOMES,
+    COLD_READS,
 ];

@@ -7,6 +7,7 @@ use crate::config::Config;
 use crate::daemon::init_logging;
 use crate::planted::{Bug, plant};
 use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_READS};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
@@ -150,6 +151,14 @@ fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
 #[test]
 fn a_replica_without_its_keys_elects_another_and_is_refilled_by_it() {
     run_seed(1, DROPPED_KEYS.name);
+    print();
+}
+
+#[test]
+fn cold_strings_change_no_reply_and_no_replica() {
+    for script in [COLD_READS, COLD_FAULTS, COLD_BANK, COLD_MIXED, COLD_MEMORY] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
     print();
 }
 

@@ -135,7 +135,9 @@ impl World {
     fn new(number: u64, scenario: Scenario) -> Self {
         let network = Network::new(number ^ 0x5eed);
         let drift = |index: usize| if index == 0 { -scenario.slow_ms } else { index as i64 % 3 * 4 - 4 };
-        let machine = |index| Machine::new(index, scenario, network.clone(), drift(index));
+        let spills = scenario.spills || std::env::var_os("KVORUM_SIMULATION_COLD").is_some();
+        let own = |index: usize| Scenario { spills: spills && index as u64 % 3 != number / 3 % 3, ..scenario };
+        let machine = |index| Machine::new(index, own(index), network.clone(), drift(index));
         let machines: Vec<Machine> = (0..scenario.nodes + scenario.spares).map(machine).collect();
         Self {
             now_ms: 0,

@@ -1,6 +1,7 @@
 //! `kvorum backup --data-dir`: a backup from data directories, which `offline/` replays.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 
@@ -12,13 +13,18 @@ use super::until::Until;
 use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::files::{indexes_field, settings_field};
+use crate::group::{Sweep, SweepSettings};
+use crate::ledger::Ledger;
 use crate::offline::{GroupCopy, Salvage, salvage_directories};
 use crate::platform;
 use crate::rdb::file::{Version, file_head, own_fields, version_needed};
 use crate::slot::{SlotSet, Slots};
+use crate::spill::Directory;
 
 /// All segments and snapshots are open at once, and a long history has many.
 const OPEN_FILES_MAX: u64 = 1 << 20;
+const SWEEP_SETTINGS: SweepSettings =
+    SweepSettings { bytes_max: 1 << 40, free_bytes_min: 256 << 20, log_bytes_max: None };
 /// § No copy is called complete, since only a quorum knows what was committed.
 const CAVEAT: &str = "A copy may lack acknowledged writes, and may end in writes that were never acknowledged.\n";
 
@@ -36,6 +42,9 @@ pub struct RecoveryFlags {
     /// With --data-dir, save only these slots, such as 0-99,200.
     #[arg(long, value_name = "SLOTS", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_slots)]
     slots: Option<SlotSet>,
+    /// With --data-dir, keep the strings that do not fit in memory in this directory meanwhile [default: /var/tmp].
+    #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = ["node", "keep"])]
+    spill_dir: Option<PathBuf>,
 }
 
 /// Writes and completes the file. Returns its summary, and a text that says where its data comes from.
@@ -46,9 +55,18 @@ pub fn recover(
     destination: Destination,
 ) -> Result<(FileSummary, String), TransferError> {
     platform::raise_open_files_limit(OPEN_FILES_MAX);
+    let sweep = match &flags.spill_dir {
+        Some(path) => Some(start_sweep(path).map_err(TransferError::of_file(path))?),
+        // Most data fits in memory anyway.
+        None => Some(Path::new("/var/tmp")).filter(|path| path.is_dir()).and_then(|path| start_sweep(path).ok()),
+    };
     let bar = progress::bar(None).with_message("replaying the directories");
-    let Salvage { topology, copies, warnings, .. } =
-        salvage_directories(directories, flags.slots.unwrap_or(SlotSet::ALL), &Until::earliest(&flags.until))?;
+    let Salvage { topology, copies, warnings, .. } = salvage_directories(
+        directories,
+        flags.slots.unwrap_or(SlotSet::ALL),
+        &Until::earliest(&flags.until),
+        sweep.as_ref(),
+    )?;
     bar.set_message("writing the file");
     let libraries: Vec<&[u8]> = topology.libraries().iter().map(|library| &library.source[..]).collect();
     let version = if libraries.is_empty() { Version::REDIS_5_0 } else { Version::REDIS_7_0 };
@@ -67,6 +85,12 @@ pub fn recover(
     let (destination, bytes) = write_images(&head, images, destination).map_err(TransferError::of_file(&name))?;
     destination.complete()?;
     Ok((FileSummary { bytes, ..summary }, text + CAVEAT))
+}
+
+/// Nothing defragments here, so the data gets only half of the memory.
+fn start_sweep(path: &Path) -> std::io::Result<Arc<Sweep>> {
+    let ledger = Arc::new(Ledger::new(platform::memory_bytes_max().unwrap_or(0) / 2, None));
+    Sweep::start(Directory::open(path).map_err(std::io::Error::other)?, SWEEP_SETTINGS, ledger)
 }
 
 /// Adds the copy's keys to the summary, and describes the copy.

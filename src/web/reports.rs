@@ -68,6 +68,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
     report["search"] = json!(shared.search_figures());
+    shared.spill_figures().named().for_each(|(name, value)| report["spill"][name] = json!(value));
     for (name, bytes) in shared.memory_figures().named() {
         report["memory"][format!("{name}_bytes")] = json!(bytes);
     }

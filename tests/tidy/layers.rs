@@ -26,6 +26,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("tls", 1),
     ("rdb", 2),
     ("search", 2),
+    ("spill", 2),
     ("command", 3),
     ("script", 3),
     ("acl", 4),
@@ -108,6 +109,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "modules",
             "introspection",
             "outline",
+            "cold_keys",
             "feed",
             "request",
             "index_content",
@@ -149,7 +151,7 @@ const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp"
 /// This file only keeps released paths alive, and is the one place where a layer names higher ones.
 const RELEASED_PATHS: &str = "src/raft/released.rs";
 const DATA_LAYERS: &[&str] = &["keyspace", "rdb", "search", "command", "script"];
-const IMPURE_EXCEPTIONS: &[&str] = &["ledger", "platform", "task", "tls", "workers"];
+const IMPURE_EXCEPTIONS: &[&str] = &["ledger", "platform", "spill", "task", "tls", "workers"];
 
 fn layer(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)

@@ -39,6 +39,7 @@ pub(crate) use hyperloglog::hyperloglog_registers;
 pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
+pub(crate) use string::set_returns_old_value;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 #[cfg(fuzzing)]
 pub(crate) use time_series::check_label_filter;

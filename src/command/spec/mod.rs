@@ -2,6 +2,7 @@
 //! the data on which its function runs. The commands themselves are in `families/`.
 
 mod codec;
+mod cold_read;
 mod declare;
 mod docs;
 mod flags;
@@ -26,6 +27,7 @@ pub use codec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpHeader,
     OpReader, OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments, refuse,
 };
+pub(crate) use cold_read::ColdRead;
 pub use declare::{Declaration, Family};
 pub(crate) use declare::{clause, commands};
 pub use docs::{DocsLine, Group};

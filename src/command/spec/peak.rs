@@ -44,6 +44,8 @@ pub(crate) struct Peak {
     pub counted_bytes: u64,
     /// The size of the ops themselves.
     pub logged_bytes: u64,
+    /// The strings that a replica may have to fetch for this op and for those ahead of it in its entry.
+    pub fetched_bytes: u64,
 }
 
 impl Peak {
@@ -74,11 +76,14 @@ impl Peak {
             shared_bytes: self.shared_bytes.saturating_add(next.shared_bytes),
             counted_bytes: self.counted_bytes.saturating_add(next.counted_bytes),
             logged_bytes: self.logged_bytes + next.logged_bytes,
+            fetched_bytes: self.fetched_bytes.max(next.fetched_bytes),
         }
     }
 
     /// The memory that applying needs, beside the log entry.
     pub fn bytes(self) -> u64 {
-        [self.kept_bytes, self.working_bytes, self.shared_bytes].into_iter().fold(SLACK_BYTES, u64::saturating_add)
+        [self.kept_bytes, self.working_bytes, self.shared_bytes, self.fetched_bytes]
+            .into_iter()
+            .fold(SLACK_BYTES, u64::saturating_add)
     }
 }

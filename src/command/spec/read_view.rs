@@ -9,13 +9,14 @@ use smallvec::SmallVec;
 
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
+use crate::command::spec::cold_read::ColdRead;
 use crate::command::spec::job::{Job, LOCKED_BYTES_MAX};
 use crate::command::spec::replies::reply_or_error;
 use crate::command::spec::wait::Wait;
 use crate::keyspace::{
     Bucket, Collection, CollectionType, Dice, Entry, FIELD_REMOVAL_BYTES, Lookup, ReadBuckets, Time, Value,
 };
-use crate::protocol::Reply;
+use crate::protocol::{OwnedArgs, Reply};
 
 /// What one change to a clone of a collection may copy.
 pub(crate) const EDIT_COPY_BYTES: usize = 4 << 10;
@@ -42,6 +43,8 @@ pub struct Db<'a> {
     source: Source<'a>,
     time: Time,
     needs_log: bool,
+    /// A cold string was wanted.
+    needs_fetch: bool,
     is_on_worker: bool,
     /// A collection was wanted without its due elements.
     has_thinned: bool,
@@ -75,6 +78,7 @@ impl<'a> Db<'a> {
             source,
             time,
             needs_log: false,
+            needs_fetch: false,
             is_on_worker: false,
             has_thinned: false,
             job: None,
@@ -103,6 +107,10 @@ impl<'a> Db<'a> {
     pub fn answer(&mut self, function: ViewFn, args: Argv<'_>, reply: &mut Reply) -> ReadOutcome {
         let mark = reply.len();
         reply_or_error(reply, |reply| function(args.clone(), self, reply));
+        if self.needs_fetch {
+            reply.truncate(mark);
+            self.job = Some(self.run_again_with_strings(function, &args));
+        }
         // § The function saw a due key as missing. Its answer is thrown away, so no command can get this wrong.
         if self.needs_log {
             return ReadOutcome::Due;
@@ -122,7 +130,21 @@ impl<'a> Db<'a> {
     pub fn string(&mut self, key: &[u8]) -> Result<Option<Value<'a>>, WireError> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
         entry.note_read(self.time);
-        string_of(entry).map(Some)
+        self.if_hot(entry).map(string_of).transpose()
+    }
+
+    /// Like [`Self::string`], for a caller that needs no bytes, or fetches them itself.
+    pub(crate) fn string_entry(&mut self, key: &[u8]) -> Result<Option<Entry<'a>>, WireError> {
+        let Some(entry) = self.entry(key) else { return Ok(None) };
+        entry.note_read(self.time);
+        if entry.is_string() { Ok(Some(entry)) } else { Err(WireError::WrongType) }
+    }
+
+    /// § A cold string seems to be missing. The function's answer is then thrown away, and it runs again later.
+    #[inline]
+    pub(crate) fn if_hot(&mut self, entry: Entry<'a>) -> Option<Entry<'a>> {
+        self.needs_fetch |= entry.place().is_some();
+        entry.place().is_none().then_some(entry)
     }
 
     /// A clone of the key's collection, marked as used. That takes O(1), or copies a few kilobytes.
@@ -239,6 +261,29 @@ impl<'a> Db<'a> {
         self.wait.take()
     }
 
+    /// The second run of a read, on clones of its keys. Returns the long work that is left.
+    pub(super) fn answer_detached(
+        bucket: &'a Bucket,
+        time: Time,
+        function: ViewFn,
+        words: &OwnedArgs,
+        reply: &mut Reply,
+    ) -> Option<Box<Job>> {
+        match Self::of(Source::Detached(bucket), time).answer(function, Argv::of_words(words.args()), reply) {
+            ReadOutcome::Done => None,
+            ReadOutcome::Compute(job) => Some(job),
+            ReadOutcome::Due => unreachable!("nothing was due at this time in the first run"),
+        }
+    }
+
+    /// Every argument is taken for a key, since the first run may have ended early.
+    #[cold]
+    fn run_again_with_strings(&mut self, function: ViewFn, args: &Argv<'_>) -> Job {
+        let found =
+            args.clone().enumerate().filter_map(|(index, word)| Some((index, self.peek_linked(word)?))).collect();
+        ColdRead::job(function, args, found, self.time)
+    }
+
     #[cold]
     fn run_again_later(&self, function: ViewFn, args: &Argv<'_>) -> Job {
         let (bucket, words) = (Entry::detach(&self.found), args.to_owned_words());
@@ -252,11 +297,7 @@ impl<'a> Db<'a> {
             if !reply.admit_scratch(copied_bytes) {
                 return;
             }
-            match Db::of(Source::Detached(&bucket), time).answer(function, Argv::of_words(words.args()), reply) {
-                ReadOutcome::Done => (),
-                ReadOutcome::Compute(job) => job.run(reply),
-                ReadOutcome::Due => unreachable!("nothing was due at this time in the first run"),
-            }
+            Db::answer_detached(&bucket, time, function, &words, reply).into_iter().for_each(|rest| rest.run(reply));
         })
     }
 

@@ -206,10 +206,11 @@ impl Sizing<'_> {
     /// or end at `offsets`, which ascend.
     pub fn edit_string(&mut self, key: &[u8], end: u64, offsets: &[usize], written_bytes: u64) -> Peak {
         let (noted, piece_bytes) = (self.noted(key), PIECE_BYTES as u64);
-        let read = |entry: Entry<'_>| match entry.is_string().then(|| entry.value()) {
+        let read = |entry: Entry<'_>| match (entry.is_string() && entry.place().is_none()).then(|| entry.value()) {
             Some(Value::Shared(string)) => (string.len() as u64, Some(string)),
             Some(Value::Slice(bytes)) => (bytes.len() as u64, None),
-            None => (0, None),
+            // § Sizing never reads a cold string.
+            None => (entry.place().map_or(0, |place| place.bytes().len() as u64), None),
         };
         let (length, string) = self.stored(key, read).filter(|_| !noted.is_replaced).unwrap_or_default();
         let new_length = self.size(key).bytes.max(end);

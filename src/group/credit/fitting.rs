@@ -84,6 +84,7 @@ impl Fitting {
         }
         let mut scratch = Scratch::new(keyspace);
         scratch.begin_entry(entry.seq);
+        scratch.keyspace().set_any_replica_spills(keyspace.does_any_replica_spill());
         if scratch.load_all(keyspace).is_err() {
             return true;
         }

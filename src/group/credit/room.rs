@@ -47,7 +47,8 @@ impl Spare {
         Self {
             free_bytes: balance.grantable_bytes(),
             growth_bytes,
-            hoped_bytes: (growth_bytes + signed(balance.working_bytes)).min(signed(in_block)),
+            hoped_bytes: (growth_bytes.min(signed(balance.hot_capacity_bytes())) + signed(balance.working_bytes))
+                .min(signed(in_block)),
             is_low: balance.is_low(),
             replica_count: replica_count as u32,
         }

@@ -3,8 +3,8 @@
 //! Nothing here is replicated or exact. A wrong figure makes a leader evict too much or too little for a moment, and
 //! never makes replicas differ.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use crate::config::{ConfigTable, EvictionPolicy};
 use crate::group::credit::{Application, Credit, Loans, Offer, Room, Spare};
 use crate::group::indexing::Suspensions;
 use crate::group::memory::shares::{self, Demand, GroupUse, NodeUse};
-use crate::group::state_machine::{CatchUp, GroupState};
+use crate::group::state_machine::{CatchUp, GroupState, Sweep};
 use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
 use crate::ledger::{Balance, Ledger};
 use crate::platform::MemoryGauge;
@@ -86,6 +86,9 @@ pub struct MemoryAccounts {
     /// bookkeeping, and 0 if nothing is evicted.
     cache_bytes: AtomicU64,
     pub(crate) suspensions: Suspensions,
+    /// Set before any replica starts, if this node spills.
+    pub(crate) sweep: OnceLock<Arc<Sweep>>,
+    does_any_peer_spill: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +97,8 @@ struct Books {
     accounts: SortedMap<GroupId, (Arc<Account>, Turnover)>,
     /// Each peer's last report, with its `maxmemory`.
     peers: SortedMap<NodeId, (Instant, NodeUse, u64)>,
+    /// For each peer that spills: by how much its limit would grow with its data.
+    spill_rooms: SortedMap<NodeId, u64>,
     loans: Loans,
     maxmemory_bytes: u64,
     limit_changed: Option<Instant>,
@@ -113,6 +118,8 @@ impl MemoryAccounts {
         Self {
             ledger,
             suspensions: Suspensions::default(),
+            sweep: OnceLock::new(),
+            does_any_peer_spill: AtomicBool::new(false),
             parameters,
             level,
             books,
@@ -169,6 +176,9 @@ impl MemoryAccounts {
             evictable_bytes += account.evictable_bytes(bytes, policy.filter(|_| !state.is_following()));
         }
         let moving_bytes = books.moving_bytes();
+        if let Some(sweep) = self.sweep.get() {
+            sweep.weigh();
+        }
         // § The room that is kept for backfills holds writes off, but in the ledger it would hide the overhead.
         self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
         let balance @ Balance { capacity_bytes, wanted_bytes, working_bytes, limit_bytes, .. } = self.ledger.balance();
@@ -267,7 +277,29 @@ impl MemoryAccounts {
 
     /// Whether the accounts must be refreshed after every applied entry.
     pub fn is_active(&self) -> bool {
-        self.limit_bytes() > 0 || self.policy().is_some_and(|policy| policy.ranking == Ranking::Weighted)
+        self.limit_bytes() > 0
+            || self.does_any_node_spill()
+            || self.policy().is_some_and(|policy| policy.ranking == Ranking::Weighted)
+    }
+
+    fn does_any_node_spill(&self) -> bool {
+        self.sweep.get().is_some() || self.does_any_peer_spill.load(Relaxed)
+    }
+
+    /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node spills.
+    pub(crate) fn spill_room_bytes(&self) -> Option<u64> {
+        let balance = self.sweep.get().map(|_| self.ledger.balance())?;
+        let bytes_max = Some(self.maxmemory_bytes()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+        Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
+    }
+
+    pub(crate) fn hear_spill_room(&self, peer: NodeId, bytes: Option<u64>) {
+        let rooms = &mut self.books.lock().spill_rooms;
+        match bytes {
+            Some(bytes) => rooms.insert(peer, bytes),
+            None => rooms.remove(&peer),
+        };
+        self.does_any_peer_spill.store(!rooms.is_empty(), Relaxed);
     }
 
     pub fn open_account(&self, state: Arc<GroupState>, leads: watch::Receiver<bool>) -> Arc<Account> {
@@ -312,9 +344,11 @@ impl MemoryAccounts {
         for (account, _) in books.accounts.values() {
             let leads = *account.leads.borrow();
             account.state.keyspace.set_spare_bytes(spare_bytes);
+            account.state.keyspace.set_any_replica_spills(self.does_any_node_spill());
             account.state.keyspace.set_marking(MarkSettings {
                 is_weighted: ranking == Some(Ranking::Weighted),
-                collects_hints: uses_marks && limit_bytes > 0 && !books.peers.is_empty(),
+                collects_hints: ((uses_marks && limit_bytes > 0) || self.does_any_node_spill())
+                    && !books.peers.is_empty(),
                 tick: books.tick,
             });
             if is_pressed && leads {
@@ -429,10 +463,16 @@ impl Books {
         let groups = self.accounts.values().map(|(account, _)| self.group_use(account, policy)).collect();
         let mut nodes = vec![NodeUse { limit_bytes, groups }];
         if limit_bytes > 0 && self.limit_changed.is_none_or(|changed| now.duration_since(changed) > LIMIT_SETTLING) {
-            for (_, peer, _) in self.peers.values() {
+            for (id, (_, peer, _)) in self.peers.iter() {
                 let newest = |held: &GroupUse| *nodes[0].find(held.group).unwrap_or(held);
                 let groups = peer.groups.iter().map(newest).collect();
-                nodes.push(NodeUse { limit_bytes: peer.limit_bytes, groups });
+                let mut node = NodeUse { limit_bytes: peer.limit_bytes, groups };
+                // § The limit of a peer that spills follows its data. Without this, a cache would evict down to the
+                // size of a replica that lags or is being refilled.
+                if let Some(room_bytes) = self.spill_rooms.get(id).filter(|_| node.limit_bytes > 0) {
+                    node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*room_bytes);
+                }
+                nodes.push(node);
             }
         }
         nodes

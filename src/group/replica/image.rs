@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::clock::Timestamp;
 use crate::group::replica::handle::Group;
 use crate::group::state_machine::GroupState;
-use crate::keyspace::{Image, ImageKey, ParkedCapture};
+use crate::keyspace::{Image, ImageKey, ParkedCapture, ReadAhead};
 use crate::ledger::TransferGrant;
 use crate::raft::blocking;
 use crate::slot::{Slot, SlotSet};
@@ -28,7 +28,9 @@ impl BackupImage {
     /// Visits every key until `visit` returns `None`. Also `None` if no pass is left.
     pub fn pass(&mut self, visit: &mut dyn FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
         let mut capture = self.state.keyspace.resume_capture(self.passes.pop()?);
-        while let Some(export) = capture.next() {
+        // Only the last pass looks at strings.
+        let (is_last, mut ahead) = (self.passes.is_empty(), ReadAhead::default());
+        while let Some(export) = if is_last { ahead.next_of(&mut capture) } else { capture.next() } {
             self.grant.advance(export.key_count(), capture.kept_bytes());
             if self.slots.contains(export.key_slot().slot()) {
                 export.live_keys(self.stamp).try_for_each(&mut *visit)?;

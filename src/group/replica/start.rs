@@ -116,6 +116,7 @@ impl ReplicaSeed {
     async fn open_machine(&self, state: Arc<GroupState>, log: GroupLog) -> io::Result<GroupMachine> {
         let directory = self.directory(state.id, state.replica);
         let gate = self.memory.catch_up.join(&state);
+        self.memory.sweep.get().into_iter().for_each(|sweep| sweep.join(&state));
         if self.storage == Storage::Memory {
             log.check_covered(None, &directory)?;
             // Use a gate that never waits: entries in a log in memory take as much memory waiting as they do applied.

@@ -8,6 +8,7 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use crate::group::state_machine::apply::{APPLIED_AT_ONCE, EntryPlace, apply_part, extra_ops_of_batch};
+use crate::group::state_machine::cold_keys::needed_stubs;
 use crate::group::state_machine::group_state::GroupState;
 use crate::raft::{Batch, Entry, LeaderId, LogId, batch};
 
@@ -46,10 +47,12 @@ impl GroupState {
     }
 
     /// Applies `batch` as the ops of an entry from `place` on, and answers its chunks. Returns false, and does nothing,
-    /// if that would take long or a backup is taking its image.
+    /// if that would take long or need a cold string, or if the apply turn is taken.
     pub(in crate::group) fn apply_directly(&self, place: EntryPlace, batch: &Batch) -> bool {
         let Ok(_turn) = self.apply_turn.try_acquire() else { return false };
-        if extra_ops_of_batch(self, batch) > APPLIED_AT_ONCE {
+        if extra_ops_of_batch(self, batch) > APPLIED_AT_ONCE
+            || (self.keyspace.has_stubs() && !needed_stubs(&self.keyspace, batch).is_empty())
+        {
             return false;
         }
         // Note the entry first, so that a snapshot never claims it.

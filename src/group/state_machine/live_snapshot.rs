@@ -12,7 +12,7 @@ use bytes::BytesMut;
 
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::snapshot::Head;
-use crate::keyspace::BucketExport;
+use crate::keyspace::{BucketExport, ReadAhead};
 use crate::ledger::TransferGrant;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{
@@ -57,12 +57,10 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
     loop {
         let exports = capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len());
         let mut key_count = 0;
-        encoder
-            .exports
-            .extend(exports.inspect(|export| key_count += export.key_count()).map(|export| export.at_level(level)));
+        encoder.exports.extend(exports.inspect(|export| key_count += export.key_count()));
         grant.advance(key_count, capture.kept_bytes());
         check()?;
-        if encoder.exports.is_empty() {
+        if encoder.exports.is_empty() && encoder.ahead.is_empty() && encoder.begun.is_none() {
             break;
         }
         // Allocate on this thread. Otherwise each blocking thread would retain megabytes of such buffers.
@@ -71,7 +69,7 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
         }
         encoder.block.reserve(PIECE_BYTES);
         // Encode on another thread: one value may have 512 MB, and this thread has heartbeats to send.
-        encoder = blocking(move || encoder.encode()).await?;
+        encoder = blocking(move || encoder.encode(level)).await?;
         if encoder.out.len() >= PIECE_BYTES {
             output.pieces.send(std::mem::take(&mut encoder.out)).await.map_err(|_| closed())?;
         }
@@ -92,6 +90,8 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
 #[derive(Default)]
 struct Encoder {
     exports: VecDeque<BucketExport>,
+    ahead: ReadAhead,
+    begun: Option<BucketExport>,
     block: Vec<u8>,
     out: BytesMut,
     block_count: u32,
@@ -99,14 +99,16 @@ struct Encoder {
 
 impl Encoder {
     /// Encodes exports until there are none left or a piece is full.
-    fn encode(mut self) -> Self {
+    fn encode(mut self, level: u16) -> Self {
         let mut block = std::mem::take(&mut self.block);
-        while let Some(export) = self.exports.front_mut().filter(|_| self.out.len() < PIECE_BYTES) {
+        while self.out.len() < PIECE_BYTES {
+            let next =
+                || Some(self.ahead.next_of(&mut std::iter::from_fn(|| self.exports.pop_front()))?.at_level(level));
+            let Some(mut export) = self.begun.take().or_else(next) else { break };
             if export.encode_into(&mut block) {
                 self.put(&block);
                 block.clear();
-            } else {
-                self.exports.pop_front();
+                self.begun = Some(export);
             }
         }
         Self { block, ..self }

@@ -140,6 +140,9 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
                 Ok(turn) => turn,
                 Err(_) => self.state.apply_turn.acquire().await.map_err(io::Error::other)?,
             };
+            if state.keyspace.has_stubs() {
+                Box::pin(state.fetch_for(&entry, extra_ops)).await?;
+            }
             // The keys may have been dropped during the waits above.
             applied += if self.state.refilled.takes(entry.log_id) {
                 0

@@ -6,6 +6,7 @@
 //! `direct` applies a lone
 //! replica's ops before they are logged. `room` waits for the memory that `need` expects an entry to take, and
 //! `catch_up` keeps a node's replicas in step while they are behind. `stall` replaces a snapshot that cannot fit.
+//! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
 //!
 //! Three choices here are not obvious:
@@ -19,6 +20,7 @@
 
 mod apply;
 mod catch_up;
+mod cold_keys;
 mod direct;
 mod following;
 mod group_op;
@@ -35,6 +37,7 @@ mod room;
 mod slots;
 mod snapshot;
 mod stall;
+mod sweep;
 
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
@@ -53,3 +56,4 @@ pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
 pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 #[cfg(fuzzing)]
 pub(super) use snapshot::{empty_head, load};
+pub(crate) use sweep::{Sweep, SweepSettings};

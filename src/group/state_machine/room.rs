@@ -21,14 +21,17 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::group::state_machine::catch_up::{CatchUp, Course};
+use crate::group::state_machine::cold_keys::needed_stubs;
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
 use crate::group::state_machine::stall::{LoadedFile, STALL_MIN};
+use crate::group::state_machine::sweep::Sweep;
+use crate::keyspace::Picked;
 use crate::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use crate::planted::{self, Bug};
 use crate::platform;
 use crate::raft::log::{GroupLog, READ_BYTES_MAX};
-use crate::raft::{Entry, LogId, blocking, pause, rest};
+use crate::raft::{Batch, Entry, LogId, blocking, pause, rest};
 
 /// A wait counts as lasting after this time.
 const LASTING_MIN: Duration = Duration::from_secs(1);
@@ -44,6 +47,7 @@ const STEPS_AT_ONCE: usize = 16;
 pub(crate) struct ApplyRoom {
     pub(super) ledger: Arc<Ledger>,
     pub(super) node: OnceLock<Arc<CatchUp>>,
+    pub(super) sweep: OnceLock<Arc<Sweep>>,
     pub(super) course: Course,
     pub(super) file: Mutex<LoadedFile>,
     log: Option<GroupLog>,
@@ -147,6 +151,17 @@ impl ApplyRoom {
         (signed(others_bytes + bytes + spare_bytes) <= self.room_bytes(&self.ledger.measure())).then_some(claim)
     }
 
+    pub fn is_ahead_of_sweep(&self) -> bool {
+        self.sweep.get().is_some_and(|sweep| sweep.is_behind())
+    }
+
+    pub(super) async fn await_sweep(&self, thread: Thread) -> io::Result<()> {
+        while self.is_ahead_of_sweep() {
+            self.sleep(thread).await?;
+        }
+        Ok(())
+    }
+
     /// An error if the replica is being stopped.
     pub(super) async fn sleep(&self, thread: Thread) -> io::Result<()> {
         match thread {
@@ -171,23 +186,37 @@ impl GroupState {
         let (EntryPayload::Normal(batch), false) = (&entry.payload, self.is_admitted(entry.log_id)) else {
             return Ok(Claim(None));
         };
-        if self.room.has_plenty(batch.0.len(), guessed_bytes(batch.0.len(), extra_ops)) {
+        let cold_bytes =
+            if self.room.sweep.get().is_some() { Box::pin(self.size_fetch(batch, thread)).await? } else { 0 };
+        if self.room.has_plenty(batch.0.len(), guessed_bytes(batch.0.len(), extra_ops).saturating_add(cold_bytes)) {
             return Ok(Claim(None));
         }
         let (state, shared, index) = (self.clone(), batch.clone(), entry.log_id.index);
         let bound = move || bounded_bytes(&state.keyspace, index, &shared);
         let bytes_max =
             if batch.0.len() as u64 <= READ_BYTES_MAX { bound() } else { Box::pin(thread.run(bound)).await? };
-        if let Some(claim) = self.room.claim(bytes_max, self.room.ledger.balance().reserve_bytes / 2) {
+        if let Some(claim) =
+            self.room.claim(bytes_max.saturating_add(cold_bytes), self.room.ledger.balance().reserve_bytes / 2)
+        {
             return Ok(claim);
         }
         let (state, batch) = (self.clone(), batch.clone());
         let size = move || {
             let measured = measured_bytes(&state.keyspace, index, &batch, &|bytes| state.room.make_room(bytes));
-            measured.unwrap_or(bytes_max).min(bytes_max)
+            measured.unwrap_or(bytes_max).min(bytes_max).saturating_add(cold_bytes)
         };
         // A loader's entries are themselves part of a snapshot.
         Box::pin(self.await_room(Arc::new(size), (thread == Thread::Worker).then_some(entry.log_id), thread)).await
+    }
+
+    /// The memory of the cold strings that the batch needs. A replay first waits for the sweep.
+    async fn size_fetch(self: &Arc<Self>, batch: &Batch, thread: Thread) -> io::Result<u64> {
+        if !self.has_replayed() {
+            self.room.await_sweep(thread).await?;
+        }
+        let (state, shared) = (self.clone(), batch.clone());
+        let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
+        if batch.0.len() as u64 <= READ_BYTES_MAX { Ok(size()) } else { thread.run(size).await }
     }
 
     /// Returns when a large entry may be read back from the log's files; `None` if apply will leave it out.
@@ -201,6 +230,7 @@ impl GroupState {
 
     /// Returns when a snapshot's block of `bytes` may be imported.
     pub(super) async fn await_room_to_load(&self, bytes: usize, thread: Thread) -> io::Result<Claim<'_>> {
+        self.room.await_sweep(thread).await?;
         if !self.room.ledger.is_limited() || self.room.has_plenty(bytes, guessed_bytes(bytes, 0)) {
             return Ok(Claim(None));
         }

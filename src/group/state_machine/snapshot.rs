@@ -25,7 +25,7 @@ use crate::group::state_machine::group_state::{Applied, GroupState};
 use crate::group::state_machine::room::Thread;
 use crate::group::state_machine::slots::SlotTable;
 use crate::group::state_machine::stall::LoadedFile;
-use crate::keyspace::{Bucket, SlotState};
+use crate::keyspace::{Bucket, ReadAhead, SlotState};
 use crate::ledger::{Grant, Part, TransferGrant};
 use crate::planted::{self, Bug};
 use crate::platform;
@@ -262,6 +262,7 @@ async fn apply_through_buckets(state: &Arc<GroupState>, log: &GroupLog, director
 }
 
 async fn apply_within_room(state: &Arc<GroupState>, entry: &Entry) -> io::Result<()> {
+    state.room.await_sweep(Thread::Loader).await?;
     let _claim = state.await_room_to_apply(entry, extra_ops_max(state, entry), Thread::Loader).await?;
     apply_entry(state, entry).map(drop)
 }
@@ -457,8 +458,8 @@ async fn write(
     writer.block(&head.encode()?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
     let mut saved = Grant::new(&state.room.ledger, Part::Transfers);
-    let mut capture = state.keyspace.begin_snapshot();
-    while let Some(export) = capture.next() {
+    let (mut capture, mut ahead) = (state.keyspace.begin_snapshot(), ReadAhead::default());
+    while let Some(export) = ahead.next_of(&mut capture) {
         let mut export = export.at_level(state.level.load(Ordering::Relaxed));
         if !wanted() {
             return Ok(());

@@ -255,6 +255,12 @@ impl Ages {
         }
     }
 
+    /// Ranks keys for spilling. The count matters too: a follower hears of a hot key only once in a period.
+    pub(crate) fn coldness(&self, mark: u32) -> u64 {
+        let idle = if is_weighted(mark) { self.idle_ticks(mark) } else { self.idle_seconds(mark) };
+        ((u64::from(idle) + 1) << 8) / u64::from(count(mark) + 1).pow(2)
+    }
+
     pub fn idle_ticks(&self, mark: u32) -> u32 {
         match self.tick.wrapping_sub(mark >> TICK_SHIFT) & TICK_MASK {
             _ if !is_weighted(mark) => self.switched.1 + 1,

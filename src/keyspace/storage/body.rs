@@ -1,6 +1,6 @@
 //! How one key, its value and its expiry lie in memory. Hot path.
 //!
-//! The body of a record has one of three forms, by size:
+//! The body of a record is a stub (`stub.rs`), or has one of three forms, by size:
 //! ```text
 //! Inline   up to 255 bytes   key | expire_at i64, if flagged | value       flags and key length are in the record
 //! Packed   up to 4 KiB       head length u16 | flags u8 | the same         shared, so copying a sub-table stays cheap
@@ -20,6 +20,7 @@ use crate::keyspace::collection::Collection;
 use crate::keyspace::memory::{ARC_BYTES, allocated};
 use crate::keyspace::shape::Shape;
 use crate::keyspace::storage::rope::SharedValue;
+use crate::keyspace::storage::stub::Stub;
 use crate::keyspace::terms::Value;
 use crate::keyspace::tree::{Leaf, Packed};
 
@@ -47,6 +48,11 @@ pub(super) enum Body {
     },
     /// An array of one. Unlike a `Box` it needs no alignment, which would make every record 24 bytes.
     Large(FixedArray<Large, u8>),
+    /// An array of one, too.
+    Cold {
+        stub: FixedArray<Stub, u8>,
+        flags: u8,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -83,7 +89,7 @@ pub(super) enum View<'a> {
     Big(&'a Big),
 }
 
-/// An inline or packed body.
+/// An inline or packed body, or a stub, whose value shows as empty.
 #[derive(Clone, Copy)]
 pub(super) struct Flat<'a> {
     bytes: &'a [u8],
@@ -120,6 +126,7 @@ impl Body {
                 View::Flat(Flat { bytes, key_bytes: usize::from(*key_bytes), flags: *flags })
             }
             Self::Large(large) => large[0].view(),
+            Self::Cold { stub, flags } => View::Flat(stub[0].view(*flags)),
         }
     }
 
@@ -146,6 +153,7 @@ impl Body {
             Self::Inline { bytes, key_bytes, .. } => {
                 bytes.as_slice_mut()[usize::from(*key_bytes)..].get_mut(..EXPIRY_BYTES)
             }
+            Self::Cold { stub, .. } => stub[0].head.last_chunk_mut::<EXPIRY_BYTES>().map(|field| &mut field[..]),
             Self::Large(large) => {
                 let Large::Packed(block) = &mut large[0] else { return None };
                 let end = head_end(block);
@@ -163,7 +171,7 @@ impl Body {
         let traits = Traits { expire_at, edited: false, shape: collection.shape() };
         let flat = collection.sole_leaf().and_then(|leaf| {
             let is_inline = key.len() + traits.expiry_bytes() + leaf.packed().len() <= INLINE_BYTES_MAX;
-            if !is_inline && is_head_of(leaf.head(), key, traits) && fits_packed(key, leaf.packed()) {
+            if !is_inline && is_head_of(leaf.head(), key, traits) && fits_packed(key, leaf.packed().len()) {
                 Some(Self::Large([Large::Packed(leaf.0.clone())].into()))
             } else {
                 Self::flat(key, &Value::Slice(leaf.packed()), traits)
@@ -185,7 +193,7 @@ impl Body {
 
     /// `None` if it would be too large.
     pub(super) fn flat(key: &[u8], value: &Value<'_>, traits: Traits) -> Option<Self> {
-        let value = value.as_slice().filter(|value| fits_packed(key, value))?;
+        let value = value.as_slice().filter(|value| fits_packed(key, value.len()))?;
         let (length, flags) = (key.len() + traits.expiry_bytes() + value.len(), traits.flags());
         let is_inline = length <= INLINE_BYTES_MAX;
         let mut bytes = Vec::with_capacity(length + if is_inline { 0 } else { PACKED_HEADER_BYTES });
@@ -226,8 +234,27 @@ impl Large {
                     Content::String(string) => allocated(string.memory_bytes()),
                     Content::Collection(collection) => collection.memory_bytes(),
                 };
-                allocated(size_of::<Big>()) + COUNTS_BYTES + allocated(big.key.len()) + content_bytes
+                big_bytes(&big.key) + content_bytes
             }
+        }
+    }
+}
+
+impl Stub {
+    fn view(&self, flags: u8) -> Flat<'_> {
+        Flat { bytes: &self.head, key_bytes: usize::from(self.head.len()) - expiry_bytes(flags), flags }
+    }
+
+    /// § A stub counts as the body that it stands for, so `maxmemory` bounds the same data on every replica.
+    #[inline(never)]
+    pub(super) fn hot_bytes(&self, flags: u8) -> usize {
+        let (key, value_bytes) = (self.view(flags).key(), self.place.bytes().len());
+        match usize::from(self.head.len()) + value_bytes {
+            bytes @ ..=INLINE_BYTES_MAX => allocated(bytes),
+            bytes if fits_packed(key, value_bytes) => {
+                size_of::<Large>() + allocated(ARC_BYTES + PACKED_HEADER_BYTES + bytes)
+            }
+            _ => size_of::<Large>() + big_bytes(key) + allocated(value_bytes + self.spare_bytes as usize),
         }
     }
 }
@@ -268,9 +295,14 @@ fn expiry_bytes(flags: u8) -> usize {
     if flags & FLAG_EXPIRES == 0 { 0 } else { EXPIRY_BYTES }
 }
 
+/// What a big body takes beside its content.
+fn big_bytes(key: &[u8]) -> usize {
+    allocated(size_of::<Big>()) + COUNTS_BYTES + allocated(key.len())
+}
+
 /// Room for an expiry is always counted, so setting one never changes the answer.
-fn fits_packed(key: &[u8], value: &[u8]) -> bool {
-    PACKED_HEADER_BYTES + key.len() + EXPIRY_BYTES + value.len() <= PACKED_BYTES_MAX
+fn fits_packed(key: &[u8], value_bytes: usize) -> bool {
+    PACKED_HEADER_BYTES + key.len() + EXPIRY_BYTES + value_bytes <= PACKED_BYTES_MAX
 }
 
 /// Where the value of a packed body begins.

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::hash_secret::HashSecret;
+use crate::keyspace::cold::{BucketSizes, ColdContext, ColdSize};
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
 use crate::keyspace::event::Event;
@@ -46,6 +47,7 @@ pub struct Context {
     pub captures: Captures,
     pub(in crate::keyspace) export_holders: parking_lot::Mutex<Vec<std::sync::Weak<dyn ExportHolder>>>,
     pub journal: Journal,
+    pub(in crate::keyspace) cold: ColdContext,
     pub(in crate::keyspace) index_marks: IndexMarks,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
@@ -97,6 +99,8 @@ pub struct Bucket {
     pub(in crate::keyspace) context: Arc<Context>,
     /// The time series of this database, if it has any.
     pub(super) series: Option<Box<SeriesList>>,
+    /// `None` unless the keyspace spills.
+    pub(in crate::keyspace) cold: Option<Box<BucketSizes>>,
 }
 
 /// In this order.
@@ -110,8 +114,8 @@ pub enum WarmStep {
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::keyspace) struct RecordIndex {
-    table: usize,
-    record: usize,
+    pub(super) table: usize,
+    pub(super) record: usize,
 }
 
 /// Where a key is, or where it belongs.
@@ -127,6 +131,7 @@ impl Context {
             captures: Captures::default(),
             export_holders: parking_lot::Mutex::default(),
             journal: Journal::default(),
+            cold: ColdContext::default(),
             index_marks: IndexMarks::new(secret.hasher()),
             has_expiring_elements: AtomicBool::new(false),
             lookups: LookupCounts::default(),
@@ -159,6 +164,7 @@ impl Bucket {
             others: None,
             context,
             series: None,
+            cold: None,
         }
     }
 
@@ -321,6 +327,7 @@ impl Bucket {
         if !self.tables.is_empty() {
             self.mark_stale();
             self.series = None;
+            self.cold.iter_mut().for_each(|sizes| sizes.now = ColdSize::default());
             let tables = std::mem::take(&mut self.tables).into_iter().map(|table| table.table);
             self.context.graveyard.bury_tables(tables, bytes);
         }
@@ -450,12 +457,14 @@ impl Bucket {
         index: RecordIndex,
         change: impl FnOnce(&mut Record) -> Option<Discarded>,
     ) {
+        self.count_cold(index, u64::wrapping_sub);
         let mut size = self.size;
         let record = self.record_mut(index);
         size.subtract(record);
         let discarded = change(record);
         size.add(record);
         self.size = size;
+        self.count_cold(index, u64::wrapping_add);
         self.note_expiries_of(index);
         if let Some(discarded) = discarded {
             self.context.graveyard.bury(discarded);
@@ -482,6 +491,7 @@ impl Bucket {
         let (hash, is_time_series) = (record.hash, record.is_time_series());
         SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot)
             .insert(index.record, record);
+        self.count_cold(index, u64::wrapping_add);
         self.note_expiries_of(index);
         let reference = &mut self.tables[index.table];
         if reference.table.len() > RECORDS_MAX
@@ -499,6 +509,7 @@ impl Bucket {
 
     pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(index);
+        self.count_cold(index, u64::wrapping_sub);
         let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
         let record = table.remove(index.record);
         let len = table.len();
@@ -560,13 +571,13 @@ impl TableRef {
 }
 
 impl Size {
-    fn add(&mut self, record: &Record) {
+    pub(super) fn add(&mut self, record: &Record) {
         self.keys += 1;
         self.keys_with_ttl += u32::from(record.expire_at().is_some());
         self.bytes += record.memory_bytes() as u64;
     }
 
-    fn subtract(&mut self, record: &Record) {
+    pub(super) fn subtract(&mut self, record: &Record) {
         self.keys -= 1;
         self.keys_with_ttl -= u32::from(record.expire_at().is_some());
         self.bytes -= record.memory_bytes() as u64;

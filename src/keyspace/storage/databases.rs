@@ -33,7 +33,7 @@ impl Bucket {
         if [first, second].iter().all(|number| self.database(*number).is_none_or(Self::is_empty)) {
             return;
         }
-        let (mut tables, mut size, mut series) = Default::default();
+        let (mut tables, mut size, mut series, mut cold) = Default::default();
         for number in [first, second, first] {
             let database = self.database_mut(number);
             database.before_losing_tables();
@@ -41,6 +41,7 @@ impl Bucket {
             std::mem::swap(&mut database.tables, &mut tables);
             std::mem::swap(&mut database.size, &mut size);
             std::mem::swap(&mut database.series, &mut series);
+            std::mem::swap(&mut database.cold, &mut cold);
         }
     }
 

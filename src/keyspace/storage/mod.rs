@@ -1,15 +1,17 @@
 //! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, `body`, and `rope` for long
-//! strings. `series_list` finds a bucket's time series by their labels.
+//! strings, or `stub` for cold ones. `series_list` finds a bucket's time series by their labels.
 
 mod body;
 mod bucket;
 mod bucket_collections;
+mod bucket_stubs;
 mod databases;
 mod lookup_counts;
 mod prefetch;
 mod record;
 mod rope;
 mod series_list;
+mod stub;
 mod table;
 
 pub use body::{FLAG_EXPIRES, SHARE_BYTES_MIN, Traits};

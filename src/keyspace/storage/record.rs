@@ -10,22 +10,23 @@ use crate::clock::Timestamp;
 use crate::keyspace::collection::{Collection, MemberHasher};
 use crate::keyspace::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
 use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::body::{Big, Body, Content, FLAG_EXPIRES, Large, PACKED_BYTES_MAX, Traits, View};
+use crate::keyspace::storage::body::{Big, Body, Content, FLAG_EDITED, Large, PACKED_BYTES_MAX, Traits, View};
 use crate::keyspace::storage::prefetch::prefetch;
 use crate::keyspace::storage::rope::{Patch, Piece, SharedValue};
+use crate::keyspace::storage::stub::Stub;
 use crate::keyspace::terms::Value;
 use crate::keyspace::tree::Packed;
 
 /// Room for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
 /// A record's place in its sub-table, with its share of the spare places there.
-const PLACE_BYTES: usize = size_of::<Record>() + 3;
+pub(super) const PLACE_BYTES: usize = size_of::<Record>() + 3;
 
 const _: () = assert!(size_of::<Record>() == 20);
 
 #[derive(Debug, Clone)]
 pub struct Record {
-    body: Body,
+    pub(super) body: Body,
     /// Upper half of the key's hash: the order of records, sub-tables and SCAN. Stored so that no split or search
     /// hashes a (possibly huge) key again under the lock.
     pub hash: u32,
@@ -64,6 +65,7 @@ impl Record {
         match &self.body {
             Body::Inline { bytes, .. } => prefetch(&**bytes, 2),
             Body::Large(large) => prefetch(&**large, 1),
+            Body::Cold { stub, .. } => prefetch(&**stub, 1),
         }
     }
 
@@ -81,9 +83,13 @@ impl Record {
     }
 
     /// The string; one with its own allocation by reference count. For a collection the result means nothing.
+    ///
+    /// § A cold string is read from the disk here, so every caller is right without knowing of stubs. Code that runs on
+    /// a worker fetches such strings first.
     #[inline]
     pub fn value(&self) -> Value<'_> {
         match self.body.view() {
+            View::Flat(_) if let Some(place) = self.place() => place.read(),
             View::Flat(flat) => Value::Slice(flat.value()),
             View::Big(Big { content: Content::String(string), .. }) => Value::Shared(string.clone()),
             View::Big(Big { content: Content::Collection(_), .. }) => Value::Slice(&[]),
@@ -93,7 +99,7 @@ impl Record {
     /// The length of [`Self::value`].
     pub fn value_len(&self) -> usize {
         match self.body.view() {
-            View::Flat(flat) => flat.value().len(),
+            View::Flat(flat) => self.place().map_or_else(|| flat.value().len(), |place| place.bytes().len()),
             View::Big(Big { content: Content::String(string), .. }) => string.len(),
             View::Big(Big { content: Content::Collection(_), .. }) => 0,
         }
@@ -172,6 +178,7 @@ impl Record {
         match &self.body {
             Body::Inline { bytes, .. } => PLACE_BYTES + allocated(bytes.len().into()),
             Body::Large(large) => PLACE_BYTES + size_of::<Large>() + large[0].memory_bytes(),
+            Body::Cold { stub, flags } => PLACE_BYTES + stub[0].hot_bytes(*flags),
         }
     }
 
@@ -179,6 +186,7 @@ impl Record {
     pub(in crate::keyspace) fn clone_bytes(&self) -> usize {
         match (&self.body, self.body.view()) {
             (Body::Inline { bytes, .. }, _) => allocated(bytes.len().into()),
+            (Body::Cold { stub, .. }, _) => Stub::memory_bytes(stub[0].head.len().into()),
             (Body::Large(_), View::Flat(_)) => size_of::<Large>(),
             (Body::Large(_), View::Big(_)) => {
                 size_of::<Large>() + allocated(size_of::<Big>()) + allocated(size_of::<Collection>())
@@ -194,7 +202,7 @@ impl Record {
             return false;
         };
         let (rest, expiry_bytes) = (&mut bytes.as_slice_mut()[usize::from(*key_bytes)..], traits.expiry_bytes());
-        if (*flags ^ traits.flags()) & FLAG_EXPIRES != 0 || rest.len() != value.len() + expiry_bytes {
+        if (*flags ^ traits.flags()) & !FLAG_EDITED != 0 || rest.len() != value.len() + expiry_bytes {
             return false;
         }
         let (expiry, old) = rest.split_at_mut(expiry_bytes);
@@ -249,13 +257,15 @@ impl Record {
         self.set_traits(Traits { expire_at, ..self.traits() });
     }
 
-    fn set_traits(&mut self, traits: Traits) {
+    pub(in crate::keyspace) fn set_traits(&mut self, traits: Traits) {
         if let Some(big) = self.body.big_mut() {
             big.traits = traits;
         } else if let Some(at) = traits.expire_at.filter(|_| traits.flags() == self.traits().flags())
             && let Some(field) = self.body.expiry_mut()
         {
             field.copy_from_slice(&at.0.to_le_bytes());
+        } else if let Some(place) = self.place() {
+            self.body = self.cold_body(place.clone(), traits);
         } else {
             self.body = Body::new(self.key(), self.value(), traits);
         }
@@ -263,13 +273,17 @@ impl Record {
 
     /// Writes into the string as it is rebuilt elsewhere, which does not make it an edited one.
     pub fn write_part(&mut self, patch: Patch<'_>, traits: Traits) -> Discarded {
-        let discarded = self.write(patch);
+        // An empty part carries only the traits, and a stub stays cold for it.
+        let discarded = if patch.end() == 0 { Discarded(Parts::Pieces(Vec::new())) } else { self.write(patch) };
         self.set_traits(traits);
         discarded
     }
 
     /// Writes into the string in place. The caller has checked the type.
     pub fn write(&mut self, patch: Patch<'_>) -> Discarded {
+        if self.place().is_some() {
+            *self = self.warmed(self.value().into_shared().to_bytes());
+        }
         if let Some(Big { content: Content::String(string), traits, .. }) = self.body.big_mut() {
             traits.edited = true;
             return Discarded(Parts::Pieces(string.write(patch)));
@@ -299,6 +313,11 @@ impl Record {
                 return true;
             }
             Body::Large(large) => large,
+            Body::Cold { stub, .. } => {
+                relocation.relocate(stub, |stub| span_of(&**stub), |stub| stub.clone());
+                relocation.relocate(&mut stub[0].head, |head| span_of(&**head), |head| head.clone());
+                return true;
+            }
         };
         // These clones are shallow.
         relocation.relocate(large, |large| span_of(&**large), |large| large.clone());

@@ -121,6 +121,29 @@ impl SharedValue {
         self.slices(range).all(|slice| ZEROS.starts_with(slice))
     }
 
+    /// False if some piece is the shared one of zeros.
+    pub(in crate::keyspace) fn is_solid(&self) -> bool {
+        self.slices(0..self.len()).all(|slice| slice.as_ptr() != ZEROS.as_ptr())
+    }
+
+    /// Whether `range` is the same memory in both. Shared memory is never changed in place, so the bytes are equal too.
+    pub(in crate::keyspace) fn shares(&self, other: &Self, range: Range<usize>) -> bool {
+        self.slices(range.clone()).zip(other.slices(range)).all(|(own, other)| std::ptr::eq(own, other))
+    }
+
+    /// The bytes, with this room to grow.
+    pub(in crate::keyspace) fn with_spare(bytes: Bytes, spare_bytes: usize) -> Self {
+        if spare_bytes == 0 {
+            return bytes.into();
+        }
+        let copy = |piece: &[u8]| {
+            let mut own = Vec::with_capacity(PIECE_BYTES.min(piece.len() + spare_bytes));
+            own.extend_from_slice(piece);
+            Piece::Own(Arc::new(own))
+        };
+        Self(Form::Pieces(Arc::new(bytes.chunks(PIECE_BYTES).map(copy).collect())))
+    }
+
     /// All bytes in one run. Copies those in several pieces: not under a bucket's lock.
     pub fn to_bytes(&self) -> Bytes {
         match (&self.0, self.as_slice()) {

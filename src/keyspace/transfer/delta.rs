@@ -18,10 +18,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::clock::Timestamp;
 use crate::collections::CollectTree;
+use crate::keyspace::cold::{FETCHED_BYTES_AT_ONCE, Place};
 use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SharedValue, SubTable};
+use crate::keyspace::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SubTable};
 use crate::keyspace::terms::Value;
 use crate::keyspace::transfer::export::{BucketExport, FLAG_PART};
 use crate::keyspace::transfer::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
@@ -43,6 +46,8 @@ pub enum Encoded {
     Full,
     /// It has looked at enough for now.
     Paused,
+    /// The next one is a cold string, which has to be fetched first.
+    Cold,
 }
 
 /// See the module's text.
@@ -60,6 +65,8 @@ pub struct Delta {
     offset: usize,
     /// The rest of the first of `found`, if that is a collection.
     splices: Option<Splices>,
+    /// The strings of the first stubs in `found`.
+    fetched: VecDeque<Bytes>,
     used_since: Option<Timestamp>,
 }
 
@@ -81,7 +88,18 @@ impl Delta {
     /// `older` of `None`: everything.
     pub fn new(older: Option<BucketExport>, newer: BucketExport) -> Self {
         let (older_at, newer_at, found) = (Cursor::default(), Cursor::default(), VecDeque::new());
-        Self { older, newer, database: 0, older_at, newer_at, found, offset: 0, splices: None, used_since: None }
+        Self {
+            older,
+            newer,
+            database: 0,
+            older_at,
+            newer_at,
+            found,
+            offset: 0,
+            splices: None,
+            fetched: VecDeque::new(),
+            used_since: None,
+        }
     }
 
     /// Also includes the access marks of keys that were read since `used_since`, if it is given. Reads leave no other
@@ -107,18 +125,50 @@ impl Delta {
                 looks += looked;
                 continue;
             };
+            let is_cold = self.place_of(change).is_some();
+            if is_cold && self.fetched.is_empty() {
+                return Encoded::Cold;
+            }
             let length = self.key_of(change).len();
             if !page.is_empty() && page.len() + HEADER_BYTES_MAX + length + self.next_bytes(change) > page_bytes_max {
                 return Encoded::Full;
             }
             if self.encode(change, page) {
                 self.found.pop_front();
+                self.fetched.pop_front_if(|_| is_cold);
                 self.offset = 0;
             } else if self.splices.is_some() {
                 // Comparing collections takes time, however little it finds.
                 return Encoded::Paused;
             }
         }
+    }
+
+    /// After [`Encoded::Cold`]: the next cold strings, which [`Self::supply`] must be given.
+    pub(crate) fn next_places(&mut self) -> Vec<Place> {
+        let (mut places, mut bytes, mut seen, mut looks) = (Vec::new(), 0, 0, 0);
+        loop {
+            for place in self.found.range(seen..).filter_map(|change| self.place_of(*change)) {
+                bytes += place.bytes().len();
+                places.push(place.clone());
+            }
+            seen = self.found.len();
+            // § The changes in `found` are of the present database, so the search must not go on to the next.
+            let is_done = settle(&mut self.newer_at, self.newer.tables_of(self.database)).is_none();
+            if is_done || bytes >= FETCHED_BYTES_AT_ONCE / 4 || looks >= LOOKS_MAX {
+                return places;
+            }
+            looks += self.find().unwrap_or(0);
+        }
+    }
+
+    pub(crate) fn supply(&mut self, strings: Vec<Bytes>) {
+        self.fetched = strings.into();
+    }
+
+    fn place_of(&self, change: Change) -> Option<&Place> {
+        let Change::Put { newer, .. } = change else { return None };
+        self.newer_record(newer).place()
     }
 
     fn older_tables(&self) -> &[Arc<SubTable>] {
@@ -260,7 +310,7 @@ impl Delta {
         // Written into only where it was changed, if it can have been.
         let edited = older.map(|older| self.older_record(older)).filter(|older| {
             let before = older.value_len();
-            before > PIECE_BYTES && before <= length
+            before > PIECE_BYTES && before <= length && older.place().or(record.place()).is_none()
         });
         let mut at = self.offset;
         if let Some(older) = edited {
@@ -271,7 +321,7 @@ impl Delta {
         let end = length.min(at + part_bytes(record));
         let part = if at > 0 || edited.is_some() { FLAG_PART } else { 0 };
         self.head(record, part, at..end, page);
-        match record.value() {
+        match record.place().map_or_else(|| record.value(), |_| Value::Slice(&self.fetched[0])) {
             Value::Slice(bytes) => page.extend_from_slice(&bytes[at..end]),
             Value::Shared(value) => value.pieces(at..end).for_each(|piece| page.extend_from_slice(&piece)),
         }
@@ -335,35 +385,20 @@ fn run(tables: &[Arc<SubTable>], at: Cursor, hash: u32) -> impl Iterator<Item = 
 }
 
 /// Whether two records are equal, ignoring access marks, which change without a write. Large values are equal if they
-/// share their memory, since neither is changed in place while the exports exist.
+/// share their memory, since neither is changed in place while the exports exist. Stubs are equal if they name one
+/// place.
 fn is_same(older: &Record, newer: &Record) -> bool {
-    let same_value = || match (older.value(), newer.value()) {
-        (Value::Slice(older), Value::Slice(newer)) => older == newer,
-        (Value::Shared(older), Value::Shared(newer)) => {
-            older.len() == newer.len() && is_same_memory(&older, &newer, 0, newer.len())
-        }
-        (Value::Slice(_), Value::Shared(_)) | (Value::Shared(_), Value::Slice(_)) => false,
-    };
     let same_trees = || match (older.big_collection(), newer.big_collection()) {
         (Some(older), Some(newer)) => older.is_same(newer),
         (older, newer) => older.is_none() && newer.is_none(),
     };
-    older.traits() == newer.traits() && same_value() && same_trees()
+    older.traits() == newer.traits() && older.has_string_of(newer) && same_trees()
 }
 
 fn is_same_part(older: &Record, newer: &Record, at: usize) -> bool {
     let end = at + PIECE_BYTES;
     match (older.value(), newer.value()) {
-        (Value::Shared(older), Value::Shared(newer)) => end <= older.len() && is_same_memory(&older, &newer, at, end),
+        (Value::Shared(older), Value::Shared(newer)) => end <= older.len() && older.shares(&newer, at..end),
         (Value::Slice(_), _) | (_, Value::Slice(_)) => false,
     }
-}
-
-fn is_same_memory(older: &SharedValue, newer: &SharedValue, start: usize, end: usize) -> bool {
-    let place = |bytes: bytes::Bytes| (bytes.as_ptr(), bytes.len());
-    let piece_starts = (start..end).step_by(PIECE_BYTES);
-    piece_starts.map(|start| start..end.min(start + PIECE_BYTES)).all(|range| {
-        let (older, newer) = (older.pieces(range.clone()), newer.pieces(range));
-        older.map(place).eq(newer.map(place))
-    })
 }

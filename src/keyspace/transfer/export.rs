@@ -40,7 +40,7 @@ pub struct BucketExport {
     state: SlotState,
     hasher: MemberHasher,
     /// Each database with its number, in ascending order.
-    databases: Vec<(u8, Vec<Arc<SubTable>>)>,
+    pub(super) databases: Vec<(u8, Vec<Arc<SubTable>>)>,
     /// Indexes of the next record to encode.
     database: usize,
     table: usize,

@@ -10,6 +10,7 @@ use crate::keyspace::shape::ValueType;
 use crate::keyspace::storage::{Bucket, Record};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::transfer::export::BucketExport;
+use crate::keyspace::transfer::read_ahead::ReadAhead;
 use crate::slot::{Slot, SlotSet};
 
 #[derive(Debug, Default)]
@@ -53,7 +54,9 @@ impl Image {
 
     /// Visits the keys until `visit` returns `None`, and releases each bucket after its last key.
     pub fn drain(self, mut visit: impl FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
-        self.buckets.into_iter().try_for_each(|bucket| bucket.live_keys(self.stamp).try_for_each(&mut visit))
+        let (mut buckets, mut ahead) = (self.buckets.into_iter(), ReadAhead::default());
+        std::iter::from_fn(|| ahead.next_of(&mut buckets))
+            .try_for_each(|bucket| bucket.live_keys(self.stamp).try_for_each(&mut visit))
     }
 }
 

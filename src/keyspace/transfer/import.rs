@@ -1,5 +1,7 @@
 //! Reading back the pieces of `export.rs`. Damaged bytes give errors, and then nothing of the piece is stored.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use crate::keyspace::memory::AccessMark;
 use crate::keyspace::shape::Shape;
 use crate::keyspace::store::Keyspace;
@@ -39,6 +41,9 @@ impl Keyspace {
         Ok(self.change(key_slot, |bucket| {
             let database = bucket.database_mut(state >> 4);
             let bytes_before = database.size.bytes;
+            if let Some(Restored::StringPart { key, .. }) = records.last() {
+                self.context.cold.growing.store(1 << 32 | u64::from(self.context.hash(key)), Relaxed);
+            }
             records.into_iter().for_each(|record| record.make(database));
             let added_bytes = database.size.bytes.saturating_sub(bytes_before);
             bucket.position = position;

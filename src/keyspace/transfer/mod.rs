@@ -2,7 +2,7 @@
 //!
 //! | files | hold |
 //! |---|---|
-//! | `export`, `import`, `capture` | snapshots and backups |
+//! | `export`, `import`, `capture`, `read_ahead` | snapshots and backups |
 //! | `image` | the keys of an RDB file |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
@@ -14,6 +14,7 @@ mod delta_tests;
 mod export;
 mod image;
 mod import;
+mod read_ahead;
 mod reader;
 mod restore;
 #[cfg(test)]
@@ -26,5 +27,6 @@ pub use capture::{Captures, SnapshotCapture};
 pub use delta::{Delta, Encoded};
 pub use export::BucketExport;
 pub use image::{Image, ImageKey};
+pub(crate) use read_ahead::ReadAhead;
 pub use reader::ImportError;
 pub use restore::Restored;

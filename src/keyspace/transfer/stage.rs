@@ -37,6 +37,15 @@ impl Keyspace {
         self.changes_from(slot, page).map(|_| ())
     }
 
+    /// The keys whose strings the page writes into.
+    pub(crate) fn patched_keys<'a>(&self, slot: Slot, page: &'a [u8]) -> Vec<&'a [u8]> {
+        let key_of = |(_, change)| {
+            let Restored::StringPart { key, patch, .. } = change else { return None };
+            (patch.end() > 0).then_some(key)
+        };
+        self.changes_from(slot, page).unwrap_or_default().into_values().flatten().filter_map(key_of).collect()
+    }
+
     fn changes_from<'a>(&self, slot: Slot, page: &'a [u8]) -> Result<Changes<'a>, ImportError> {
         let mut bytes = Cursor(page);
         let mut changes = Changes::new();

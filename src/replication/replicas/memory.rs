@@ -4,12 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::NodeMemory;
+use crate::group::Sweep;
 use crate::ledger::Ledger;
 use crate::replication::replicas::handle::Replicas;
 
 impl Replicas {
     pub(crate) fn ledger(&self) -> &Arc<Ledger> {
         &self.memory.ledger
+    }
+
+    pub(crate) fn sweep(&self) -> Option<&Sweep> {
+        self.memory.sweep.get().map(Arc::as_ref)
     }
 
     /// The memory used by the data and indexes of all local replicas, leaders and followers alike, and the limit on it.

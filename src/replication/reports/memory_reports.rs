@@ -55,6 +55,8 @@ struct Appendix {
     maxmemory_bytes: u64,
     /// One for each group that the sender leads.
     applications: Vec<(GroupId, Application)>,
+    /// `None` unless the sender spills.
+    spill_room_bytes: Option<u64>,
 }
 
 /// The messages to one peer.
@@ -97,6 +99,7 @@ impl Reports {
         let Ok((Message { from, report, hints }, rest)) = postcard::take_from_bytes(body) else { return Vec::new() };
         let (memory, appendix) = (self.replicas.accounts(), postcard::from_bytes::<Appendix>(rest).ok());
         let offer = appendix.as_ref().map(|appendix| memory.offer(from, &appendix.applications));
+        memory.hear_spill_room(from, appendix.as_ref().and_then(|appendix| appendix.spill_room_bytes));
         match appendix {
             Some(appendix) => memory.hear_under(from, report, appendix.maxmemory_bytes),
             None => memory.hear(from, report),
@@ -178,7 +181,11 @@ fn begin_round(reports: &Reports, topology: &Topology) -> (Tally, Vec<u8>) {
     let led = groups.iter().filter(|group| group.leads());
     let applications =
         led.map(|group| (group.id(), memory.credit.application(group.id(), group.applied_index()))).collect();
-    let appendix = Appendix { maxmemory_bytes: memory.maxmemory_bytes(), applications };
+    let appendix = Appendix {
+        maxmemory_bytes: memory.maxmemory_bytes(),
+        applications,
+        spill_room_bytes: memory.spill_room_bytes(),
+    };
     (tally, postcard::to_stdvec(&appendix).expect("numbers encode"))
 }
 

@@ -12,9 +12,9 @@ impl RequestBatch {
     /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
     pub fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
         let (mark, marking) = (pass.reply.total_len(), pass.session.marking(pass.shared));
-        let (mut ran, mut answered, mut declined) = (0, 0, 0);
+        let (mut ran, mut answered, mut declined, mut cold_bytes) = (0, 0, 0, 0);
         for (index, step) in self.steps.iter_mut().enumerate() {
-            if pass.reply.total_len() - mark > LOCAL_BYTES_MAX {
+            if pass.reply.total_len() - mark + cold_bytes > LOCAL_BYTES_MAX {
                 break;
             }
             ran += 1;
@@ -34,7 +34,10 @@ impl RequestBatch {
             });
             match read {
                 Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
-                Some(LocalRead::Compute(job)) => self.jobs.push(Job { step: index, job }),
+                Some(LocalRead::Compute(mut job)) => {
+                    cold_bytes += job.cold_read().map_or(0, |read| read.bytes);
+                    self.jobs.push(Job { step: index, job });
+                }
                 // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
                 // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends
                 // here, or the reads behind this one could be answered from an older state than the leader's.

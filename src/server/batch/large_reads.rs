@@ -2,9 +2,10 @@
 
 use crate::command::{self, Row, WireError};
 use crate::ledger::{ASKED_BYTES_MIN, Grant};
+use crate::planted::{self, Bug};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
-use crate::server::client::{ReplyLocation, compute_reply};
+use crate::server::client::{ReplyLocation, compute_reply, fetch_ahead};
 use crate::server::state::Shared;
 use crate::task;
 
@@ -88,8 +89,8 @@ impl RequestBatch {
     /// Long computations run where they block nobody. Steps at the end may be removed, undone.
     pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
         self.jobs.sort_unstable_by_key(|job| job.step);
-        let mut bytes = 0;
-        for Job { step, mut job } in std::mem::take(&mut self.jobs) {
+        let (mut bytes, mut jobs) = (0, std::mem::take(&mut self.jobs).into_iter());
+        while let Some(Job { step, mut job }) = jobs.next() {
             // § A forwarded write may be under way although its step is pending.
             if bytes >= COMPUTED_BYTES && !self.has_forwarded && self.cut_at(step) {
                 return;
@@ -97,8 +98,25 @@ impl RequestBatch {
             if bytes > REPLY_BYTES_MAX {
                 *job = command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
             }
+            if job.cold_read().is_some_and(|read| read.places().len() > 0) {
+                let mut all = vec![&mut *job];
+                all.extend(jobs.as_mut_slice().iter_mut().map(|later| &mut *later.job));
+                Box::pin(fetch_ahead(all, pass.session)).await;
+                if planted::is(Bug::LookupAfterFetch) && self.loads.last().is_some_and(|load| load.wrote) {
+                    continue;
+                }
+            }
+            let mut reply = Reply::new(pass.session.protocol);
+            let rest = match job.cold_read().filter(|read| read.is_brief()) {
+                Some(read) => read.answer(&mut reply),
+                None => Some(job),
+            };
+            let reply = match rest {
+                Some(job) => compute_reply(|reply| job.run(reply), pass.shared, pass.session).await,
+                None => Some(reply),
+            };
             // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
-            self.steps[step].location = match compute_reply(|reply| job.run(reply), pass.shared, pass.session).await {
+            self.steps[step].location = match reply {
                 Some(mut reply) => {
                     bytes += reply.total_len();
                     let end = u32::try_from(reply.len()).expect("a reply is below 4 GiB");

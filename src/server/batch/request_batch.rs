@@ -39,6 +39,8 @@ const LISTED_ALONE_BYTES: usize = LISTED_PART * CHUNK_BYTES_MAX;
 /// adds this much to the chunk's size.
 const FREE_WORDS: usize = 64;
 const WORD_BYTES: usize = 24;
+/// Cold strings count so many times towards the chunk's size, which bounds them like local replies.
+const COLD_FACTOR: usize = CHUNK_BYTES_MAX / LOCAL_BYTES_MAX;
 /// The memory of more keys would leave the processor's cache before its turn.
 const WARMED_STEPS_MAX: usize = 128;
 
@@ -283,7 +285,8 @@ impl RequestBatch {
                             later_words += if matches!(target.row.run, Run::Read(_)) { words } else { 0 };
                             continue;
                         }
-                        KeyedOutcome::Compute(job) => {
+                        KeyedOutcome::Compute(mut job) => {
+                            chunk_bytes += job.cold_read().map_or(0, |read| COLD_FACTOR * read.bytes);
                             self.jobs.push(Job { step: index, job });
                             continue;
                         }

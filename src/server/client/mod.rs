@@ -3,10 +3,12 @@
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
 //! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
-//! `computing` builds long replies on another thread. `write_sampler` chooses the writes whose stages are timed.
+//! `computing` builds long replies on another thread, and `fetching` awaits cold strings.
+//! `write_sampler` chooses the writes whose stages are timed.
 
 mod audit;
 mod computing;
+mod fetching;
 mod notifications;
 mod output;
 mod queued;
@@ -19,6 +21,7 @@ mod write_sampler;
 
 pub(crate) use computing::append_long;
 pub use computing::compute_reply;
+pub(crate) use fetching::fetch_ahead;
 pub use notifications::notify_clients;
 pub(crate) use output::growing_reply_bytes_max;
 pub use output::{Output, whole_reply_bytes_max};

@@ -13,7 +13,7 @@ use crate::command::{self, Job, OpCode, ReadOutcome, Row, Run, Target, WireError
 use crate::group::{Chunk, ChunkOutcome, Group, NoLeader};
 use crate::keyspace::{Marking, Time};
 use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
-use crate::server::client::{Session, compute_reply};
+use crate::server::client::{Session, compute_reply, fetch_ahead};
 use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
 use crate::server::per_group::reads::{ReadAllError, read_leading};
@@ -245,7 +245,8 @@ fn filled_in(mut replies: Replies) -> BytesMut {
 }
 
 /// Finishes a long read where it blocks nobody.
-async fn compute(shared: &Shared, session: &Session, job: Box<Job>) -> Result<BytesMut, Failure> {
+async fn compute(shared: &Shared, session: &Session, mut job: Box<Job>) -> Result<BytesMut, Failure> {
+    Box::pin(fetch_ahead(vec![&mut *job], session)).await;
     let write = |reply: &mut Reply| {
         job.run(reply);
         reply.fill_in();

@@ -35,6 +35,7 @@ mod searches;
 mod seen_messages;
 mod shared;
 mod slot_intents;
+mod spill_figures;
 mod subscriptions;
 mod tickets;
 mod tracked_keys;

@@ -279,6 +279,7 @@ impl Shared {
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);
         node.memory_max_bytes.set(memory.max_bytes as f64);
         self.memory_figures().set_gauges(node);
+        self.spill_figures().publish();
         node.memory_log_bytes.set(replication.replicas.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);

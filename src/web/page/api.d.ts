@@ -14,6 +14,7 @@ export interface Cluster {
   zone_warnings: string[];
   search: Search;
   memory: Record<`${string}_bytes`, number>;
+  spill: Record<string, number>;
 }
 
 export interface Health {

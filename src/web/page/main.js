@@ -6,7 +6,7 @@ import { byId, element, update } from './dom.js';
 import { plural, sentence, time } from './format.js';
 import { findKeys } from './keys.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
-import { showEvents, showGroups, showMemory, showNodes, showProxies, showSearch } from './tables.js';
+import { showEvents, showGroups, showMemory, showNodes, showProxies, showSearch, showSpill } from './tables.js';
 
 /** @typedef {{ cluster: Cluster, events: Events, slots: SlotMap, traffic: Traffic }} Reports */
 
@@ -45,6 +45,7 @@ async function refresh() {
   showSlots(cluster, slotMap);
   showGroups(cluster);
   showMemory(cluster);
+  showSpill(cluster);
   showSearch(cluster);
   showEvents(events);
   byId('details').hidden = false;

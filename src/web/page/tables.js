@@ -1,4 +1,4 @@
-// The lists of nodes, proxies, groups and events, and the figures of memory and of search indexes.
+// The lists of nodes, proxies, groups and events, and the figures of memory, spilling and search indexes.
 
 /** @import { Cluster, Events, Member, Replica, Traffic } from './api.js' */
 import { byId, element, groupLabel, update } from './dom.js';
@@ -87,6 +87,20 @@ export function showMemory({ memory }) {
   const sums = ['Limit', 'Charge', 'Free', 'Capacity', 'Overhead'];
   const headings = [...sums, 'Clients', 'Writes', 'Log', 'Transfers', 'Scripts', 'Search'];
   showTable('memory', headings, [headings.map((name) => bytes(memory[`${name.toLowerCase()}_bytes`]))]);
+}
+
+/** @type {(cluster: Cluster) => void} */
+export function showSpill({ spill }) {
+  byId('spill-card').hidden = spill.max_bytes === 0;
+  const row = [
+    count(spill.cold_keys),
+    bytes(spill.cold_bytes),
+    `${bytes(spill.file_bytes)} of ${bytes(spill.max_bytes)}`,
+    count(spill.reads),
+    spill.reads > 0 ? `${(spill.read_microseconds / spill.reads / 1000).toFixed(1)} ms` : '–',
+    spill.stopped ? element('span', 'badge bad', 'the disk takes no more') : bytes(spill.written_bytes),
+  ];
+  showTable('spill', ['Keys', 'Data', 'Files', 'Reads', 'Mean time', 'Written'], [row]);
 }
 
 /** @type {(cluster: Cluster) => void} */

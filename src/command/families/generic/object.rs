@@ -3,7 +3,7 @@
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, commands};
-use crate::keyspace::{Encoding, Entry};
+use crate::keyspace::{Encoding, Entry, SPILLED_BYTES_MIN};
 use crate::protocol::Reply;
 
 commands! { []
@@ -22,7 +22,7 @@ const SHARED_REFCOUNT: i64 = 2_147_483_647;
 const SHARED_DIGITS_MAX: usize = 4;
 
 fn encoding(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    match db.entry(args.word()?).map(|entry| entry.encoding()) {
+    match entry_with_digits(args.word()?, db).map(|entry| entry.encoding()) {
         None => reply.null(),
         Some(encoding) => reply.bulk(encoding.text().as_bytes()),
     }
@@ -30,7 +30,7 @@ fn encoding(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
 }
 
 fn refcount(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply_figure(db.entry(args.word()?), reply, |entry| {
+    reply_figure(entry_with_digits(args.word()?, db), reply, |entry| {
         let is_small = entry.value_len() <= SHARED_DIGITS_MAX
             && entry.value().as_slice().is_some_and(|text| text.iter().all(u8::is_ascii_digit));
         Ok(if is_small && entry.encoding() == Encoding::Int { SHARED_REFCOUNT } else { 1 })
@@ -60,6 +60,11 @@ fn memory_usage(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Resul
         }
     }
     reply_figure(db.peek(key), reply, |entry| Ok(i64::try_from(entry.memory_bytes()).unwrap_or(i64::MAX)))
+}
+
+/// The bytes of a string matter only if it may be a number.
+fn entry_with_digits<'a>(key: &[u8], db: &mut Db<'a>) -> Option<Entry<'a>> {
+    db.entry(key).and_then(|entry| if entry.value_len() < SPILLED_BYTES_MIN { db.if_hot(entry) } else { Some(entry) })
 }
 
 /// Null without an entry, else the entry's figure.

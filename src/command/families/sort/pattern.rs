@@ -3,7 +3,7 @@
 use crate::command::errors::{SortError, WireError};
 use crate::command::families::sort::texts::Texts;
 use crate::command::families::sort::view::View;
-use crate::keyspace::Value;
+use crate::keyspace::Place;
 use crate::slot::KeySlot;
 
 /// The most bytes of keys and values that BY, and that all GETs together, look up. Patterns can ask for far more than
@@ -31,6 +31,8 @@ struct Lookup<'v, V> {
     bytes: usize,
     /// Reused for every key.
     key: Vec<u8>,
+    /// The cold strings, each with the index of the blank that it will fill.
+    cold: Vec<(usize, Place)>,
 }
 
 impl<'a> Pattern<'a> {
@@ -64,9 +66,12 @@ pub fn look_up(patterns: &[Pattern<'_>], elements: &Texts, view: &mut impl View)
     if elements.len().saturating_mul(patterns.len()) > LOOKED_UP_BYTES_MAX / VALUE_OVERHEAD_BYTES {
         return Err(SortError::PatternsTooLarge.into());
     }
-    let mut lookup = Lookup { view, values: Texts::default(), bytes: 0, key: Vec::new() };
+    let mut lookup = Lookup { view, values: Texts::default(), bytes: 0, key: Vec::new(), cold: Vec::new() };
     for element in elements.iter() {
         patterns.iter().try_for_each(|pattern| lookup.add(*pattern, element))?;
+    }
+    if !lookup.cold.is_empty() {
+        lookup.view.wait(|| lookup.values.fill_in(lookup.cold))?;
     }
     Ok(lookup.values)
 }
@@ -89,11 +94,15 @@ impl<V: View> Lookup<'_, V> {
             let field = hash.as_ref().and_then(|hash| hash.get(name)).filter(|field| !field.is_due(self.view.stamp()));
             return self.push(field.map(|field| field.value));
         }
-        let string = self.view.string(&self.key).map(Value::into_shared);
-        let Some(string) = string else { return self.push(None) };
-        count(&mut self.bytes, VALUE_OVERHEAD_BYTES + string.len())?;
-        self.view.admit(|| self.values.growth_bytes(string.len()))?;
-        self.view.compute(string.len(), || self.values.push(string.slices(0..string.len())))
+        let Some(entry) = self.view.string(&self.key) else { return self.push(None) };
+        self.cold.extend(entry.place().map(|place| (self.values.len(), place.clone())));
+        let (bytes, hot) = (entry.value_len(), entry.place().is_none().then(|| entry.value().into_shared()));
+        count(&mut self.bytes, VALUE_OVERHEAD_BYTES + bytes)?;
+        self.view.admit(|| self.values.growth_bytes(bytes))?;
+        self.view.compute(bytes, || match hot {
+            Some(string) => self.values.push(string.slices(0..bytes)),
+            None => self.values.push_blank(bytes),
+        })
     }
 
     fn push(&mut self, value: Option<&[u8]>) -> Result<(), WireError> {

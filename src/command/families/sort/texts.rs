@@ -1,5 +1,6 @@
 //! A sequence of byte strings in one buffer, so that sorting allocates nothing per element.
 
+use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Place, Urgency};
 use crate::protocol::Reply;
 
 /// Handling a text takes about as long as copying this many bytes, beside the text's own.
@@ -40,6 +41,27 @@ impl Texts {
         pieces.into_iter().for_each(|piece| self.bytes.extend_from_slice(piece));
         self.ends.push(self.bytes.len());
         self.is_present.push(true);
+    }
+
+    /// Appends a text of this length for [`Self::fill_in`].
+    pub fn push_blank(&mut self, bytes: usize) {
+        self.bytes.resize(self.bytes.len() + bytes, 0);
+        self.push([]);
+    }
+
+    /// Blocks. Reads cold strings into the blanks with these indexes.
+    pub(super) fn fill_in(&mut self, mut cold: Vec<(usize, Place)>) {
+        while !cold.is_empty() {
+            let (mut ends, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while let Some((index, place)) = cold.pop_if(|_| bytes < FETCHED_BYTES_AT_ONCE) {
+                bytes += place.bytes().len();
+                ends.push(self.ends[index]);
+                places.push(place);
+            }
+            for (end, string) in ends.into_iter().zip(Fetch::begin(places, Urgency::Awaited).wait()) {
+                self.bytes[end - string.len()..end].copy_from_slice(&string);
+            }
+        }
     }
 
     pub fn push_missing(&mut self) {

@@ -2,8 +2,8 @@
 
 use crate::clock::Timestamp;
 use crate::command::errors::{SortError, WireError};
-use crate::command::spec::{Db, DbMut, check_scratch};
-use crate::keyspace::Value;
+use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX, check_scratch};
+use crate::keyspace::Entry;
 use crate::keyspace::types::hash::Hash;
 use crate::protocol::Reply;
 
@@ -15,7 +15,7 @@ pub const WORKER_WORK_BYTES_MAX: usize = 4 << 20;
 
 pub trait View {
     /// `None` also for a key of another type.
-    fn string(&mut self, key: &[u8]) -> Option<Value<'_>>;
+    fn string(&mut self, key: &[u8]) -> Option<Entry<'_>>;
 
     /// `None` also for a key of another type. The hash may hold fields that are due at [`Self::stamp`].
     fn hash(&mut self, key: &[u8]) -> Option<Hash>;
@@ -24,6 +24,9 @@ pub trait View {
 
     /// Runs `work`, which takes about as long as copying `bytes` bytes.
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError>;
+
+    /// Runs `work`, which waits for the disk, where that holds up no worker.
+    fn wait(&mut self, work: impl FnOnce()) -> Result<(), WireError>;
 
     /// Asks for a read's scratch memory. A write has declared its peak.
     fn admit(&mut self, _bytes: impl FnOnce() -> usize) -> Result<(), WireError> {
@@ -49,8 +52,8 @@ impl BoundedRead<'_, '_> {
 }
 
 impl View for DbMut<'_, '_> {
-    fn string(&mut self, key: &[u8]) -> Option<Value<'_>> {
-        DbMut::string(self, key).ok()?
+    fn string(&mut self, key: &[u8]) -> Option<Entry<'_>> {
+        self.entry(key).filter(Entry::is_string)
     }
 
     fn hash(&mut self, key: &[u8]) -> Option<Hash> {
@@ -64,11 +67,15 @@ impl View for DbMut<'_, '_> {
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
         Ok(DbMut::compute(self, bytes, work))
     }
+
+    fn wait(&mut self, work: impl FnOnce()) -> Result<(), WireError> {
+        View::compute(self, LOCKED_BYTES_MAX + 1, work)
+    }
 }
 
 impl View for BoundedRead<'_, '_> {
-    fn string(&mut self, key: &[u8]) -> Option<Value<'_>> {
-        self.db.string(key).ok()?
+    fn string(&mut self, key: &[u8]) -> Option<Entry<'_>> {
+        self.db.string_entry(key).ok()?
     }
 
     fn hash(&mut self, key: &[u8]) -> Option<Hash> {
@@ -83,6 +90,10 @@ impl View for BoundedRead<'_, '_> {
         self.check_work(bytes)?;
         self.bytes_left -= bytes;
         Ok(work())
+    }
+
+    fn wait(&mut self, work: impl FnOnce()) -> Result<(), WireError> {
+        self.compute(if self.db.is_on_worker() { usize::MAX } else { 0 }, work)
     }
 
     fn admit(&mut self, bytes: impl FnOnce() -> usize) -> Result<(), WireError> {

@@ -4,9 +4,9 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::{
-    Apply, DamagedBody, Db, OpReader, OpWriter, ReadOutcome, commands, refuse, reply_range, reply_value,
+    Apply, ColdRead, DamagedBody, Db, OpReader, OpWriter, ReadOutcome, commands, refuse, reply_range, reply_value,
 };
-use crate::keyspace::{Bucket, Lookup, Time};
+use crate::keyspace::{Bucket, Entry, Lookup, Time};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 
 commands! { [String]
@@ -29,10 +29,21 @@ fn read_get(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> 
         Lookup::Hit(entry) if !entry.is_string() => WireError::WrongType.reply(reply),
         Lookup::Hit(entry) => {
             entry.note_read(time);
+            if entry.place().is_some() {
+                return get_later(args, entry, time);
+            }
             reply_value(Some(&entry.value()), reply);
         }
     }
     ReadOutcome::Done
+}
+
+#[cold]
+fn get_later(args: &Args<'_>, entry: Entry<'_>, time: Time) -> ReadOutcome {
+    let get = |mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply| {
+        db.string(args.word()?).map(|value| reply_value(value.as_ref(), reply))
+    };
+    ReadOutcome::Compute(Box::new(ColdRead::job(get, &Argv::of_request(*args), vec![(0, entry)], time)))
 }
 
 fn mget(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -52,7 +63,7 @@ fn mget(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireEr
 }
 
 fn strlen(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply.integer(db.string(args.word()?)?.map_or(0, |value| value.len() as i64));
+    reply.integer(db.string_entry(args.word()?)?.map_or(0, |entry| entry.value_len() as i64));
     Ok(())
 }
 

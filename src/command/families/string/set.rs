@@ -83,6 +83,10 @@ fn write_set(op: &mut OpWriter<'_>, key: &[u8], value: &[u8], expire_at: Option<
     op.u8(flags);
 }
 
+pub(crate) fn set_returns_old_value(body: &[u8]) -> bool {
+    body.last().is_some_and(|flags| flags & GET != 0)
+}
+
 fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let value = op.value()?;

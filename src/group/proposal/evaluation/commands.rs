@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError, op};
+use crate::command::{self, NeededStubs, OpCode, Outline, ReadOutcome, Target, WireError, op};
 use crate::group::proposal::evaluation::Evaluation;
 use crate::keyspace::{Keyspace, Lookup, Marking, NotOwned, Time};
 use crate::planted::{self, Bug};
@@ -158,7 +158,7 @@ impl Evaluation<'_> {
                 self.begin_long_work()?;
             }
         }
-        if let Err(error) = self.fit_write(start) {
+        if let Err(error) = self.fit_write(start).and_then(|()| self.fetch_for_write(start)) {
             // The op has not run, so the scratch copy is not spoiled by it.
             self.chunk.ops.truncate(start);
             self.chunk.op_count = number;
@@ -227,6 +227,20 @@ impl Evaluation<'_> {
                 assert!(!std::mem::replace(&mut self.needs_entry, true), "nothing is due at the entry's own stamp");
                 reply.truncate(mark);
                 return self.read(keys, target, args, (database, marking), reply);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for them.
+    fn fetch_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
+        if self.source.does_any_replica_spill() {
+            let mut needed = NeededStubs::new(self.scratch.keyspace());
+            Outline::all(&self.chunk.ops[start..]).for_each(|op| needed.add_op(op));
+            let stubs = needed.stubs;
+            if !stubs.is_empty() {
+                self.begin_long_work()?;
+                self.scratch.keyspace().fetch_and_make_hot(stubs);
             }
         }
         Ok(())

@@ -55,7 +55,8 @@ impl Admission {
         let (mut in_flight, mut earlier) = (Peak::default(), SmallVec::<[_; 4]>::new());
         round.window().all(|entry| {
             if let Some(Load { peak, effects, .. }) = &entry.load {
-                in_flight = in_flight.then(*peak);
+                in_flight =
+                    Peak { fetched_bytes: in_flight.fetched_bytes + peak.fetched_bytes, ..in_flight.then(*peak) };
                 earlier.push(effects.clone());
             }
             true
@@ -69,7 +70,7 @@ impl Admission {
     /// Takes a finished entry from the credit.
     pub fn spend(&mut self, fitting: Fitting, loan: Option<Loan>) -> Load {
         let bytes = fitting.peak.logged_bytes.saturating_add(fitting.unannounced_bytes).min(fitting.peak.counted_bytes);
-        self.evictor.memory.credit.spend(bytes);
+        self.evictor.memory.credit.spend(bytes + fitting.peak.fetched_bytes);
         if fitting.room.is_low {
             let part = (bytes as f64 / fitting.room.free_bytes().max(1) as f64).min(1.0);
             self.paced_until =

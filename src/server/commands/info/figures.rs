@@ -8,7 +8,7 @@ use crate::cluster::FollowStatus;
 use crate::cluster::GroupId;
 use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
-use crate::metrics::CommandCounts;
+use crate::metrics::{CommandCounts, SpillFigures};
 use crate::server::state::{
     ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
 };
@@ -108,6 +108,7 @@ pub struct Figures {
     pub tracking: TrackingFigures,
     pub process: UsageFigures,
     pub memory: MemoryFigures,
+    pub(crate) spill: SpillFigures,
     pub(crate) stretch: Stretch,
     pub startup_bytes: u64,
     /// The highest `used_bytes` so far.
@@ -264,6 +265,7 @@ impl Figures {
             tracking: shared.tracker.figures(),
             process: UsageFigures::read(),
             memory: shared.memory_figures(),
+            spill: shared.spill_figures(),
             stretch: task::longest_stretch(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),

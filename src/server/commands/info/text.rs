@@ -252,6 +252,9 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("lazyfree_pending_objects", figures.stats.unfreed_objects);
     text.field("lazyfreed_objects", figures.stats.freed_objects);
     figures.memory.named().for_each(|(name, bytes)| text.line(format_args!("memory_{name}:{bytes}")));
+    if figures.spill.max_bytes > 0 {
+        figures.spill.named().for_each(|(name, value)| text.line(format_args!("spill_{name}:{value}")));
+    }
 }
 
 fn script_memory(scripts: &ScriptFigures, text: &mut Text) {

@@ -20,6 +20,8 @@ use crate::server::state::budget::room::{Room, Use};
 
 /// A smaller reply needs no room in the budget before it is built.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
+/// The ledger keeps this much free for each connection.
+const FETCHED_FREELY_BYTES_MAX: usize = 8 << 10;
 const TIGHT_PART_BYTES: usize = 16 << 10;
 /// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
 pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
@@ -321,6 +323,16 @@ impl Account {
         self.add(Buffer::Replies, bytes);
         // The reply may be that of a committed write.
         self.budget.grant(copies * bytes, Use::Other).await.or_else(|| self.budget.grant_of_reserve(copies * bytes))
+    }
+
+    /// Like [`Self::admit`], for cold strings and their copies. § Unlike other small replies these take their memory
+    /// while they wait, so very many of them can add up.
+    pub(crate) async fn admit_fetch(&self, bytes: usize) -> Option<Grant> {
+        if (FETCHED_FREELY_BYTES_MAX..ADMITTED_BYTES_MIN).contains(&bytes) {
+            self.wait_for_room().await;
+            self.add(Buffer::Replies, bytes);
+        }
+        self.admit(bytes, 2).await
     }
 
     /// For a request that has found the node short of memory. True the first time: the caller then discards its work,

@@ -127,9 +127,11 @@ impl Room {
             let room_bytes = balance.capacity_bytes + balance.working_bytes - self.least_bytes();
             let fits_beside_data = balance.data_bytes + bytes <= room_bytes;
             // The write itself needs memory too, and a cache must not be emptied for a write that is then refused.
-            let evicts = purpose == Use::Write && bytes + bytes / 2 <= room_bytes;
-            if balance.data_bytes < least_data_bytes || (evicts && fits_beside_data) {
-                (give_up, least_data_bytes) = ((now + PATIENCE).min(began + WAIT_MAX), balance.data_bytes);
+            let evicts = purpose == Use::Write && bytes + bytes / 2 <= room_bytes - balance.cold_capacity_bytes;
+            let spills = balance.cold_capacity_bytes > 0 && balance.data_bytes + bytes <= balance.capacity_bytes;
+            let hot_bytes = balance.data_bytes.saturating_sub(balance.spilled.bytes);
+            if hot_bytes < least_data_bytes || (evicts && fits_beside_data) {
+                (give_up, least_data_bytes) = ((now + PATIENCE).min(began + WAIT_MAX), hot_bytes);
             }
             if now >= give_up || !(evicts || fits_beside_data) {
                 grant.evict_for(0);
@@ -138,7 +140,7 @@ impl Room {
             // Of a growing request's grant, half has arrived and counts in the charge too.
             let wanted_bytes = bytes + grant.bytes() / 2;
             // What fits the working room only has to wait for other holders.
-            if evicts && wanted_bytes > balance.working_bytes / 2 {
+            if (evicts || spills) && wanted_bytes > balance.working_bytes / 2 {
                 grant.evict_for(wanted_bytes);
             }
             self.ledger.note_awaited();

@@ -1,0 +1,70 @@
+//! A read that has met cold strings. It runs again, on clones of its records, once the strings are fetched.
+//!
+//! § The read takes effect when the records are cloned, between the two checks of the lease. It never looks at the
+//! keyspace again, so its wait needs no lease, and it cannot see a write that follows it in its pipeline.
+
+use bytes::Bytes;
+
+use crate::command::parse::Argv;
+use crate::command::spec::job::Job;
+use crate::command::spec::read_view::{Db, ViewFn};
+use crate::keyspace::{Bucket, Entry, Place, Time};
+use crate::protocol::{OwnedArgs, Reply};
+
+pub(crate) struct ColdRead {
+    function: ViewFn,
+    words: OwnedArgs,
+    time: Time,
+    bucket: Bucket,
+    missing: Vec<Missing>,
+    /// The length of the cold strings.
+    pub bytes: usize,
+}
+
+struct Missing {
+    /// The key's index in `words`.
+    word: usize,
+    place: Place,
+    returns_to_memory: bool,
+}
+
+impl ColdRead {
+    /// `found` has the entries that the arguments name, each with the argument's index.
+    #[cold]
+    pub fn job(function: ViewFn, args: &Argv<'_>, mut found: Vec<(usize, Entry<'_>)>, mut time: Time) -> Job {
+        // In this order each clone is appended to its sub-table, and a key that is named twice is fetched once.
+        found.sort_unstable_by_key(|(_, entry)| (entry.address().hash, entry.key()));
+        found.dedup_by_key(|(_, entry)| entry.key());
+        let missing_of = |(word, entry): &(usize, Entry<'_>)| {
+            let place = entry.place()?.clone();
+            Some(Missing { word: *word, place, returns_to_memory: !time.marking.untouched && entry.note_cold_read() })
+        };
+        let missing: Vec<_> = found.iter().filter_map(missing_of).collect();
+        let bucket = Entry::detach(&found.iter().map(|(_, entry)| *entry).collect::<Vec<_>>());
+        let bytes = missing.iter().map(|missing| missing.place.bytes().len()).sum();
+        time.marking.untouched = true;
+        Job::of_cold(Self { function, words: args.to_owned_words(), time, bucket, missing, bytes })
+    }
+
+    /// None once the strings are filled in.
+    pub fn places(&self) -> impl ExactSizeIterator<Item = Place> {
+        self.missing.iter().map(|missing| missing.place.clone())
+    }
+
+    /// Takes one value for each place.
+    pub fn fill_in(&mut self, values: &mut dyn Iterator<Item = Bytes>) {
+        for (Missing { word, returns_to_memory, .. }, value) in self.missing.drain(..).zip(values) {
+            self.bucket.fill_in(&self.words.args()[word], value, returns_to_memory);
+        }
+    }
+
+    /// Whether [`Self::answer`] is short enough for a worker, and needs no meter.
+    pub fn is_brief(&self) -> bool {
+        self.missing.is_empty() && self.words.args().len() <= 64
+    }
+
+    /// Appends the reply, or returns the long work that is left.
+    pub fn answer(&self, reply: &mut Reply) -> Option<Box<Job>> {
+        Db::answer_detached(&self.bucket, self.time, self.function, &self.words, reply)
+    }
+}

@@ -1,0 +1,103 @@
+//! Keeps a node's data within its memory by moving the least used strings to its spill disk.
+//!
+//! This file has what the replicas and the ledger see of the sweep, and `sweep/sweeper.rs` does the work.
+//!
+//! § The capacity counts what could still spill, but credit follows real memory. So when the disk is slower than the
+//! writers, they wait, and nothing is evicted for that. § The sweep takes no grant, since it is what frees memory.
+
+mod sweeper;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use self::sweeper::Sweeper;
+use crate::group::state_machine::group_state::GroupState;
+use crate::keyspace::{ColdSize, SPILLED_BYTES_MIN};
+use crate::ledger::{Balance, Ledger, Spilled, signed};
+use crate::spill::{Directory, SpillDisk};
+use crate::task;
+
+/// A load pauses when it is this part of the working room ahead of the sweep.
+const AHEAD_PART: u64 = 4;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SweepSettings {
+    /// `spill-max`.
+    pub bytes_max: u64,
+    pub free_bytes_min: u64,
+    /// `None` unless the log and the snapshots are on the same disk.
+    pub log_bytes_max: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    pub disk: Arc<SpillDisk>,
+    pub settings: SweepSettings,
+    ledger: Arc<Ledger>,
+    replicas: Mutex<Vec<Weak<GroupState>>>,
+    /// How much may be cold.
+    room_bytes: AtomicU64,
+    /// Waiting for the sweep would not help now.
+    is_stuck: AtomicBool,
+    /// For tests: every string spills at once. `_KVORUM_SPILL_ALL` asks for that in builds with debug assertions.
+    spills_all: bool,
+}
+
+impl Sweep {
+    /// The sweep has a thread of its own, which ends when the result is dropped. In a simulation it is a task.
+    pub fn start(directory: Directory, settings: SweepSettings, ledger: Arc<Ledger>) -> io::Result<Arc<Self>> {
+        let is_simulated = directory.is_simulated();
+        let spills_all = is_simulated || (cfg!(debug_assertions) && std::env::var_os("_KVORUM_SPILL_ALL").is_some());
+        let (disk, (replicas, room_bytes, is_stuck)) = (SpillDisk::start(directory)?, Default::default());
+        let sweep = Arc::new(Self { disk, settings, ledger, replicas, room_bytes, is_stuck, spills_all });
+        let run = Sweeper::new(sweep.clone()).run();
+        if is_simulated {
+            task::spawn(run);
+        } else {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+            std::thread::Builder::new().name("kvorum-sweep".to_owned()).spawn(move || runtime.block_on(run))?;
+        }
+        Ok(sweep)
+    }
+
+    /// Registers a replica until its state is dropped. Call this before the replica loads anything.
+    pub fn join(self: &Arc<Self>, state: &Arc<GroupState>) {
+        state.keyspace.allow_spilling(if self.spills_all { 1 } else { SPILLED_BYTES_MIN });
+        state.room.sweep.get_or_init(|| self.clone());
+        let mut replicas = self.replicas.lock();
+        replicas.retain(|replica| replica.strong_count() > 0);
+        replicas.push(Arc::downgrade(state));
+    }
+
+    /// Tells the ledger what is cold, and returns that.
+    pub fn weigh(&self) -> ColdSize {
+        let add = |sum: ColdSize, state: &Arc<GroupState>| sum.combine(state.keyspace.cold_size(), u64::wrapping_add);
+        let size @ ColdSize { bytes, spillable_bytes, .. } = self.states().iter().fold(ColdSize::default(), add);
+        self.ledger.note_spilled(Spilled { bytes, spillable_bytes, room_bytes: self.room_bytes.load(Relaxed) });
+        size
+    }
+
+    /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the
+    /// sweep would leave behind them do not count as room.
+    pub fn is_behind(&self) -> bool {
+        let balance = self.ledger.balance();
+        !self.is_stuck.load(Relaxed) && self.excess_bytes(&balance) > signed(balance.working_bytes / AHEAD_PART)
+    }
+
+    /// By how much the data in memory exceeds the capacity for it. Unlike the ledger, this sees replicas that load.
+    fn excess_bytes(&self, balance: &Balance) -> i64 {
+        let hot_bytes = |state: &Arc<GroupState>| signed(bytes_of(state)) - signed(state.keyspace.cold_size().bytes);
+        self.states().iter().map(hot_bytes).sum::<i64>() - signed(balance.hot_capacity_bytes())
+    }
+
+    fn states(&self) -> Vec<Arc<GroupState>> {
+        self.replicas.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+fn bytes_of(state: &GroupState) -> u64 {
+    state.used_bytes() + state.keyspace.moving_bytes()
+}

@@ -1,0 +1,23 @@
+//! Strings that have left memory for a local file. A *cold* string's record is a *stub* (`storage/stub.rs`).
+//!
+//! § No reply, op result, digest or stored byte depends on what is cold, since that differs between replicas.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `place` | where a cold string lies; `spill/` implements the files |
+//! | `fetch` | reading many strings at once |
+//! | `sizes` | how much is cold, and how much could be |
+//! | `hand` | the walk that finds strings to spill, and stubs to compact |
+//! | `swap` | exchanging a string and its stub |
+
+mod fetch;
+mod hand;
+mod place;
+mod sizes;
+mod swap;
+
+pub(crate) use fetch::{FETCHED_BYTES_AT_ONCE, Fetch, Run, Urgency};
+pub(crate) use place::{Place, Segment, Usage};
+pub(super) use sizes::{BucketSizes, ColdContext};
+pub(crate) use sizes::{ColdSize, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, SPILLED_KEY_BYTES_MAX};
+pub(crate) use swap::{Picked, Swap};

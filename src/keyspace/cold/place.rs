@@ -1,0 +1,72 @@
+//! Where a cold string lies.
+//!
+//! § A segment's bytes are never overwritten, and it stays open while any place refers to it. So a cloned record keeps
+//! its value, whatever becomes of its key.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use crate::keyspace::cold::fetch::Run;
+
+/// An append-only file. `spill/` implements this from a higher layer.
+pub(crate) trait Segment: std::fmt::Debug + Send + Sync {
+    fn usage(&self) -> &Usage;
+
+    /// Reads and finishes the run, usually on another thread. § If that fails, the node stops: there is no other copy
+    /// of the strings here, and no caller may go on without them.
+    fn submit(self: Arc<Self>, run: Run);
+
+    /// The calling thread is about to sleep until a read ends.
+    fn note_wait(&self);
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// The length of all places, with their clones.
+    pub live_bytes: AtomicU64,
+    /// Compaction is moving the strings to another segment.
+    pub is_emptying: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(super) segment: Arc<dyn Segment>,
+    offset: u32,
+    len: u32,
+    pub crc32: u32,
+}
+
+impl Place {
+    pub fn new(segment: Arc<dyn Segment>, bytes: Range<u32>, crc32: u32) -> Self {
+        segment.usage().live_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        Self { segment, offset: bytes.start, len: bytes.end - bytes.start, crc32 }
+    }
+
+    pub fn bytes(&self) -> Range<usize> {
+        self.offset as usize..(self.offset + self.len) as usize
+    }
+
+    /// Orders places by segment, and then by offset.
+    pub(super) fn address(&self) -> (usize, u32) {
+        (Arc::as_ptr(&self.segment).addr(), self.offset)
+    }
+}
+
+impl PartialEq for Place {
+    fn eq(&self, other: &Self) -> bool {
+        self.address() == other.address()
+    }
+}
+
+impl Clone for Place {
+    fn clone(&self) -> Self {
+        Self::new(self.segment.clone(), self.offset..self.offset + self.len, self.crc32)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.segment.usage().live_bytes.fetch_sub(self.len.into(), Relaxed);
+    }
+}

@@ -1,0 +1,31 @@
+//! A bucket's part in spilling: it counts its stubs, and exchanges a record for another form of the same string.
+
+use crate::keyspace::storage::bucket::{Bucket, RecordIndex};
+use crate::keyspace::storage::record::Record;
+use crate::keyspace::storage::table::SubTable;
+
+impl Bucket {
+    /// § The key's content stays, so snapshots, moves and indexes need not hear of this.
+    pub(in crate::keyspace) fn replace_form(&mut self, index: RecordIndex, new: Record) {
+        self.count_cold(index, u64::wrapping_sub);
+        self.size.add(&new);
+        let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
+        self.size.subtract(&std::mem::replace(&mut table.records_to_relocate()[index.record], new));
+        self.count_cold(index, u64::wrapping_add);
+    }
+
+    /// Adds the record to the bucket's cold size, or subtracts it. Hot path.
+    #[inline]
+    pub(super) fn count_cold(&mut self, index: RecordIndex, operator: fn(u64, u64) -> u64) {
+        if self.context.cold.spills() {
+            self.count_while_spilling(index, operator);
+        }
+    }
+
+    #[inline(never)]
+    fn count_while_spilling(&mut self, index: RecordIndex, operator: fn(u64, u64) -> u64) {
+        let size = self.context.cold.size_of(self.record(index));
+        let sizes = self.cold.get_or_insert_default();
+        sizes.now = sizes.now.combine(size, operator);
+    }
+}

@@ -1,0 +1,32 @@
+//! Fetches the cold strings of a client's reads. The wait holds no thread, lock, lease or computing permit.
+
+use crate::command::{Job, WireError};
+use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use crate::raft::pause;
+use crate::server::client::session::Session;
+
+/// More strings take a worker too long to set up, so their job fetches them on its own thread.
+const PLACE_COUNT_MAX: usize = 2048;
+
+/// Fetches together what the first of these jobs need, up to about one batch. A job without memory gets an error.
+pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) {
+    let (mut bytes, mut place_count) = (0, 0);
+    jobs.retain_mut(|job| {
+        let Some(read) = job.cold_read().filter(|read| read.places().len() > 0) else { return false };
+        let fits = bytes == 0 || bytes + read.bytes <= FETCHED_BYTES_AT_ONCE;
+        if fits {
+            (bytes, place_count) = (bytes + read.bytes, place_count + read.places().len());
+        }
+        fits
+    });
+    let Some(_grant) = session.client.account.admit_fetch(bytes).await else {
+        return jobs.into_iter().for_each(|job| *job = Job::new(|reply| WireError::NoMemoryLeft.reply(reply)));
+    };
+    if (1..=PLACE_COUNT_MAX).contains(&place_count) {
+        let mut places = Vec::with_capacity(place_count);
+        jobs.iter_mut().filter_map(|job| job.cold_read()).for_each(|read| places.extend(read.places()));
+        let mut values = Fetch::begin(places, Urgency::Awaited).await.into_iter();
+        pause().await;
+        jobs.into_iter().filter_map(Job::cold_read).for_each(|read| read.fill_in(&mut values));
+    }
+}

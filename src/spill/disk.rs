@@ -1,0 +1,218 @@
+//! The threads that read segments, and the one that watches for a hung disk. They last as long as the process.
+//!
+//! § A read that fails twice, has a wrong checksum or hangs stops the node. It must not answer nil, skip an op or
+//! finish a snapshot without the string. A hung write stops it too, or its groups' writers would wait for ever.
+
+use std::collections::VecDeque;
+use std::fmt::{self, Display};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::keyspace::{Run, Segment, Urgency, Usage};
+use crate::spill::file::{AlignedBuffer, BLOCK_BYTES, Directory, SpillFile};
+use crate::workers;
+
+const READER_COUNT: usize = 16;
+/// The writer's index in `SpillDisk::busy_seconds`.
+pub(super) const WRITER: usize = READER_COUNT;
+/// Background work takes at most this many readers, and may always have one.
+const BACKGROUND_COUNT_MAX: usize = 8;
+const READ_BYTES_MAX: usize = 128 << 10;
+const STACK_BYTES: usize = 256 << 10;
+const BUSY_SECONDS_MAX: u64 = 10;
+
+pub(crate) struct SpillDisk {
+    pub directory: Directory,
+    pub figures: DiskFigures,
+    queue: Mutex<Queue>,
+    queued: Condvar,
+    /// For each thread: 0 while it is idle, and otherwise the second that its system call is in.
+    busy_seconds: [AtomicU64; READER_COUNT + 1],
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DiskFigures {
+    pub file_bytes: AtomicU64,
+    pub read_count: AtomicU64,
+    /// With the time in the queue.
+    pub read_microseconds: AtomicU64,
+    pub written_bytes: AtomicU64,
+    /// The part of `written_bytes` that compaction has moved.
+    pub compacted_bytes: AtomicU64,
+    pub write_error_count: AtomicU64,
+    pub stall_count: AtomicU64,
+    /// Nothing spills, because a write has failed or the disk is full.
+    pub is_stopped: AtomicBool,
+}
+
+pub(super) struct FileSegment {
+    disk: Arc<SpillDisk>,
+    /// `None` only while it is dropped.
+    file: Option<SpillFile>,
+    pub usage: Usage,
+    pub bytes: AtomicU64,
+}
+
+#[derive(Default)]
+struct Queue {
+    awaited: VecDeque<Work>,
+    background: VecDeque<Work>,
+    /// The readers that are at background work.
+    background_count: usize,
+}
+
+enum Work {
+    Read(Arc<FileSegment>, Run, Instant),
+    /// § Freeing a file's blocks can take long, and its last stub may be dropped on a worker.
+    Close(SpillFile),
+}
+
+impl SpillDisk {
+    pub fn start(directory: Directory) -> io::Result<Arc<Self>> {
+        let (figures, queue, queued, busy_seconds) = Default::default();
+        let disk = Arc::new(Self { directory, figures, queue, queued, busy_seconds });
+        for index in (0..=READER_COUNT).filter(|_| !disk.directory.is_simulated()) {
+            let own = disk.clone();
+            let run = move || if index < READER_COUNT { own.serve(index) } else { own.watch() };
+            std::thread::Builder::new().name("kvorum-spill".to_owned()).stack_size(STACK_BYTES).spawn(run)?;
+        }
+        Ok(disk)
+    }
+
+    pub(super) fn watched<T>(&self, thread: usize, call: impl FnOnce() -> T) -> T {
+        self.busy_seconds[thread].store(1, Relaxed);
+        let result = call();
+        self.busy_seconds[thread].store(0, Relaxed);
+        result
+    }
+
+    fn submit(&self, work: Work, urgency: Urgency) {
+        if self.directory.is_simulated() {
+            return self.perform(work, 0, AlignedBuffer::new(BLOCK_BYTES).get());
+        }
+        match urgency {
+            Urgency::Awaited => self.queue.lock().awaited.push_back(work),
+            Urgency::Background => self.queue.lock().background.push_back(work),
+        }
+        self.queued.notify_one();
+    }
+
+    fn serve(&self, thread: usize) {
+        let (mut buffer, mut queue) = (AlignedBuffer::new(READ_BYTES_MAX), self.queue.lock());
+        loop {
+            let count_max = if queue.awaited.is_empty() { BACKGROUND_COUNT_MAX } else { 1 };
+            let is_background = !queue.background.is_empty() && queue.background_count < count_max;
+            let next = if is_background { queue.background.pop_front() } else { queue.awaited.pop_front() };
+            let Some(work) = next else {
+                self.queued.wait(&mut queue);
+                continue;
+            };
+            queue.background_count += usize::from(is_background);
+            drop(queue);
+            self.perform(work, thread, buffer.get());
+            queue = self.queue.lock();
+            queue.background_count -= usize::from(is_background);
+        }
+    }
+
+    fn perform(&self, work: Work, thread: usize, buffer: &mut [u8]) {
+        let (segment, mut run, began) = match work {
+            Work::Read(segment, run, began) => (segment, run, began),
+            Work::Close(file) => return drop(file),
+        };
+        let (span, sector_bytes, step) = (run.span(), self.directory.sector_bytes, buffer.len());
+        let end = span.end.next_multiple_of(sector_bytes);
+        for offset in (span.start - span.start % sector_bytes..end).step_by(step) {
+            let bytes = &mut buffer[..step.min(end - offset)];
+            let mut read = || self.watched(thread, || segment.file().read(bytes, offset));
+            if let Err(error) = read().or_else(|_| read()) {
+                self.stop(&format_args!("a read has failed twice: {error}"));
+            }
+            run.take_in(offset, bytes);
+        }
+        self.figures.read_count.fetch_add(1, Relaxed);
+        self.figures.read_microseconds.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
+        if !run.finish() {
+            self.stop(&"a value has a wrong checksum");
+        }
+    }
+
+    /// Time is counted in ticks, so that a pause of this process does not count against the disk.
+    fn watch(&self) {
+        loop {
+            std::thread::sleep(Duration::from_secs(1));
+            for seconds in &self.busy_seconds {
+                let before = seconds.fetch_update(Relaxed, Relaxed, |seconds| (seconds > 0).then_some(seconds + 1));
+                if before.is_ok_and(|seconds| seconds > BUSY_SECONDS_MAX) {
+                    self.stop(&format_args!("it has not answered for {BUSY_SECONDS_MAX} seconds"));
+                }
+            }
+        }
+    }
+
+    /// Exits at once, as an orderly stop could wait for the very string. The log is safe against that.
+    fn stop(&self, reason: &dyn Display) -> ! {
+        let text = format!(
+            "stopping, because the spill disk at {} is faulty: {reason}. Its files hold only copies: check the disk \
+             or name another spill-dir, and start again",
+            self.directory.path.display()
+        );
+        assert!(!self.directory.is_simulated(), "{text}");
+        if tracing::dispatcher::has_been_set() {
+            tracing::error!("{text}");
+        } else {
+            eprintln!("{text}");
+        }
+        std::process::exit(1)
+    }
+}
+
+impl FileSegment {
+    pub fn create(disk: &Arc<SpillDisk>) -> io::Result<Arc<Self>> {
+        let file = Some(disk.watched(WRITER, || disk.directory.create())?);
+        Ok(Arc::new(Self { disk: disk.clone(), file, usage: Usage::default(), bytes: AtomicU64::new(0) }))
+    }
+
+    pub fn file(&self) -> &SpillFile {
+        self.file.as_ref().expect("the segment is not being dropped")
+    }
+}
+
+impl Segment for FileSegment {
+    fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    fn submit(self: Arc<Self>, run: Run) {
+        let urgency = run.urgency;
+        self.disk.submit(Work::Read(self.clone(), run, Instant::now()), urgency);
+    }
+
+    fn note_wait(&self) {
+        debug_assert!(workers::current().is_none(), "a worker waits for the spill disk");
+        self.disk.figures.stall_count.fetch_add(u64::from(workers::current().is_some()), Relaxed);
+    }
+}
+
+impl Drop for FileSegment {
+    fn drop(&mut self) {
+        self.disk.figures.file_bytes.fetch_sub(self.bytes.load(Relaxed), Relaxed);
+        self.file.take().into_iter().for_each(|file| self.disk.submit(Work::Close(file), Urgency::Background));
+    }
+}
+
+impl fmt::Debug for FileSegment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "FileSegment({:?})", self.usage)
+    }
+}
+
+impl fmt::Debug for SpillDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SpillDisk({})", self.directory.path.display())
+    }
+}
