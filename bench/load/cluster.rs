@@ -42,14 +42,16 @@ impl Keys {
 /// # Errors
 /// It does not answer, or not with what CLUSTER SLOTS answers, or some key has no server.
 pub fn owners(address: &str, options: &Options, keys: &Keys) -> io::Result<Owners> {
+    let all_here = || Ok(BTreeMap::from([(address.to_owned(), (0..options.keys).collect())]));
+    if options.is_memcached {
+        return all_here();
+    }
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     stream.write_all(b"*2\r\n$7\r\nCLUSTER\r\n$5\r\nSLOTS\r\n")?;
     let ranges = match read_value(&mut BufReader::new(stream))? {
         Value::List(ranges) => ranges,
-        Value::Error(text) if text.contains("cluster support disabled") => {
-            return Ok(BTreeMap::from([(address.to_owned(), (0..options.keys).collect())]));
-        }
+        Value::Error(text) if text.contains("cluster support disabled") => return all_here(),
         Value::Error(text) => return Err(io::Error::other(text)),
         Value::Text(_) | Value::Integer(_) | Value::Null => return Err(unexpected("CLUSTER SLOTS")),
     };

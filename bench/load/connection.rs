@@ -147,6 +147,9 @@ fn first_line(line: &[u8]) -> io::Result<Line> {
         [b'+' | b':', ..] | b"*0\r\n" => Line::Whole(Outcome::Done),
         [b'-', b'M', b'O', b'V', b'E', b'D', ..] => Line::Whole(Outcome::Moved),
         [b'-', ..] => Line::Whole(Outcome::Failed(text())),
+        // memcached.
+        b"EN\r\n" => Line::Whole(Outcome::Missing),
+        [b'V', b'A', b' ', ..] => Line::Value(text()[3..].parse::<usize>().map_err(io::Error::other)? + 2),
         [kind @ (b'$' | b'*'), ..] => match text()[1..].parse::<usize>() {
             Ok(count) if *kind == b'*' => Line::Array(count),
             Ok(size) => Line::Value(size.saturating_add(2)),

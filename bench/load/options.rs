@@ -13,6 +13,9 @@ pub const USAGE: &str = "usage: kvorum-load [--FLAG VALUE]...
   --sets WEIGHT         SETs among the requests [1]
   --gets WEIGHT         GETs among the requests [0]
   --keys COUNT          different keys, drawn evenly [100000]
+  --hot-keys COUNT      95 % of the requests go to so many of each node's keys [all]
+  --seed NUMBER         of the draws [0]
+  --memcached yes       sends its GETs to a memcached
   --key-bytes SIZE      [16]
   --value-bytes SIZE    [64]
   --seconds SECONDS     [2]
@@ -33,6 +36,9 @@ pub struct Options {
     pub sets: u64,
     pub gets: u64,
     pub keys: u32,
+    pub hot_keys: usize,
+    pub seed: u64,
+    pub is_memcached: bool,
     pub key_bytes: usize,
     pub value_bytes: usize,
     pub duration: Duration,
@@ -58,6 +64,9 @@ impl Options {
             sets: 1,
             gets: 0,
             keys: 100_000,
+            hot_keys: usize::MAX,
+            seed: 0,
+            is_memcached: false,
             key_bytes: 16,
             value_bytes: 64,
             duration: Duration::from_secs(2),
@@ -77,6 +86,9 @@ impl Options {
                 "--sets" => options.sets = number(&flag, &value)?,
                 "--gets" => options.gets = number(&flag, &value)?,
                 "--keys" => options.keys = number(&flag, &value)?,
+                "--hot-keys" => options.hot_keys = number(&flag, &value)?,
+                "--seed" => options.seed = number(&flag, &value)?,
+                "--memcached" => options.is_memcached = value == "yes",
                 "--key-bytes" => options.key_bytes = number(&flag, &value)?,
                 "--value-bytes" => options.value_bytes = number(&flag, &value)?,
                 "--seconds" => {
@@ -97,6 +109,9 @@ impl Options {
     fn check(self) -> Result<Options, String> {
         if self.clients == 0 || self.pipeline == 0 || self.keys == 0 || self.sets + self.gets == 0 {
             return Err("--clients, --pipeline, --keys and one of --sets and --gets must be above 0".to_owned());
+        }
+        if self.hot_keys == 0 || (self.is_memcached && (self.sets > 0 || self.is_fill)) {
+            return Err("--hot-keys must be above 0, and --memcached needs --sets 0".to_owned());
         }
         if self.key_bytes < KEY_BYTES_MIN {
             return Err(format!("--key-bytes must be at least {KEY_BYTES_MIN}"));

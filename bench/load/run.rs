@@ -72,7 +72,7 @@ impl Run {
             epoll: epoll::create(CreateFlags::CLOEXEC)?,
             nodes: Vec::new(),
             connections: Vec::new(),
-            random: 0x9e37_79b9_7f4a_7c15,
+            random: 0x9e37_79b9_7f4a_7c15 ^ options.seed,
             start: Instant::now(),
             counts: Counts::default(),
             buffer: vec![0; READ_BYTES],
@@ -236,10 +236,17 @@ impl Run {
         } else if node.keys.is_empty() {
             return;
         } else {
-            node.keys[(draw % node.keys.len() as u64) as usize]
+            let count = if (kind >> 24) % 20 == 0 { node.keys.len() } else { node.keys.len().min(options.hot_keys) };
+            node.keys[(draw % count as u64) as usize]
         };
         let is_set = options.is_fill || kind % (options.sets + options.gets) < options.sets;
         let out = &mut connection.out;
+        if options.is_memcached {
+            out.extend_from_slice(b"mg ");
+            append_key(out, number, options.key_bytes);
+            out.extend_from_slice(b" v\r\n");
+            return connection.waiting.push_back(Waiting { command: Command::Get, since });
+        }
         out.extend_from_slice(if is_set { b"*3\r\n$3\r\nSET\r\n$" } else { b"*2\r\n$3\r\nGET\r\n$" });
         out.extend_from_slice(options.key_bytes.to_string().as_bytes());
         out.extend_from_slice(b"\r\n");
@@ -252,7 +259,7 @@ impl Run {
         connection.waiting.push_back(Waiting { command, since });
     }
 
-    /// xorshift64*, seeded alike in each run.
+    /// xorshift64*.
     fn draw(&mut self) -> u64 {
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;

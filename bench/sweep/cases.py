@@ -5,6 +5,7 @@ a count of elements. A part in square brackets stands for 1,000 copies, with `{j
 `{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
 its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
 DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
+PAGE stands for 1,000 bytes.
 A part in double square brackets stands for n / 10 copies, the same in each repetition.
 A literal brace is written twice, and four times in a part that is copied.
 """
@@ -23,6 +24,8 @@ class Family:
     small: str = ""
     bulk: str = ""
     amplifying: str = ""
+    # The nodes spill, and have no `maxmemory`.
+    spills: bool = False
 
     def loads(self) -> list[tuple[Kind, str]]:
         texts: dict[Kind, str] = {"small": self.small, "bulk": self.bulk, "amplifying": self.amplifying}
@@ -33,6 +36,16 @@ class Family:
 NOT_SWEPT = {"migrate", "ft.create", "ft.alter", "ft.dropindex", "ft.aliasadd", "ft.aliasupdate", "ft.aliasdel"}
 
 FAMILIES = {
+    "cold": Family(
+        "MSET [k{j} PAGE]",
+        small="""
+            APPEND k{r} x; SETBIT k{i} 7 1; GETEX k{r} EX 9999; GETSET k{i} PAGE; RENAME k{i} a{i}; GETDEL a{i}
+            MULTI; GET k{r}; SETRANGE k{i} 9 x; EXEC; EVAL return~redis.call('APPEND',KEYS[1],1) 1 k{r}""",
+        bulk="""
+            MSET [k{r} PAGE]; DEL [k{j}]
+            BITOP XOR sum [k{r}]""",
+        spills=True,
+    ),
     "keys": Family(
         "MSET [k{j} {j}]",
         small="""

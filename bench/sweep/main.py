@@ -26,6 +26,7 @@ MEMORY_LIMIT = 215 * MB
 MAXMEMORY = 100 * MB
 # Protects the machine from a node that ignores its limit.
 MEMORY_CAP = 3 << 30
+SPILLING = ["--spill-max", "4gb"]
 BULK = 1000
 # Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
 GROWTH_MAX = 30
@@ -149,18 +150,19 @@ class Sweep:
         loads = [(kind, template) for kind, template in family.loads() if re.search(self.pattern, f"{name} {template}")]
         if not loads:
             return
-        flags = ["--cluster-enabled", "no", "--maxmemory", str(MAXMEMORY), "--appendfsync", "everysec"]
+        maxmemory = [] if family.spills else ["--maxmemory", str(MAXMEMORY)]
+        flags = ["--cluster-enabled", "no", *(maxmemory or SPILLING), "--appendfsync", "everysec"]
         flags += ["--threads", "2", "--log-bytes-max", "64gb" if is_pipelined else "32mb"]
         flags += ["--memory-limit", str(MEMORY_LIMIT)]
         label = f"{name} | {'yes' if is_pipelined else 'no'}"
         with launcher() as launch:
             nodes = launch.kvorum(self.options.kvorum, self.options.port, 3, flags)
-            peer = launch.valkey(self.valkey_server, self.options.port + 3, ["--maxmemory", str(MAXMEMORY)])
+            peer = launch.valkey(self.valkey_server, self.options.port + 3, maxmemory)
             leader, follower, absent = sorted(nodes, key=lambda node: "role=leader" not in cli(node.port, "info"))
             absent.kill()
             cap(leader)
             cap(follower)
-            blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"LIBRARY": LIBRARY}
+            blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, b"LIBRARY": LIBRARY}
             fill = encode(b"FLUSHALL", b"SYNC") + b"".join(expand(family.setup, "bulk", size, blobs))
             for node in (leader, peer):
                 send(node.port, [fill, encode(b"FUNCTION", b"LOAD", LIBRARY)])

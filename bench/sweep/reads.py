@@ -26,6 +26,15 @@ NOT_SWEPT = {"shutdown", "sync", "psync", "replconf", "replicaof", "slaveof", "f
 NOT_SWEPT |= {f"cluster|{name}" for name in CLUSTER_CHANGES}
 
 READS = {
+    "cold": Reads(
+        """
+        GET k1; GETRANGE k2 0 9; BITCOUNT k3; DUMP k4; LCS k5 k6 LEN; MGET [k{r}]
+        MGET [[k{r}]]
+        MULTI; MGET [k{r}]; EXEC; EVAL_RO return~redis.call('GET',KEYS[1]) 1 k{r}
+        RPUSH list [{r}]; SORT_RO list GET k*
+        DEBUG DIGEST""",
+        size_divisor=4,
+    ),
     "keys": Reads("""
         GET k1; MGET [k{j}]; EXISTS [k{j}]; TOUCH [k{j}]; TYPE k1; STRLEN k1; DBSIZE; RANDOMKEY
         TTL k1; PTTL k1; EXPIRETIME k1; PEXPIRETIME k1; OBJECT ENCODING k1; OBJECT REFCOUNT k1; OBJECT IDLETIME k1

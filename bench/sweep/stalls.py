@@ -19,7 +19,7 @@ from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_on
 from harness.options import make_parser
 
 from sweep.cases import FAMILIES
-from sweep.main import BULK, STRETCH_SECONDS_MAX, expand, longest_stretch, send
+from sweep.main import BULK, MEMORY_LIMIT, SPILLING, STRETCH_SECONDS_MAX, expand, longest_stretch, send
 from sweep.reads import NOT_SWEPT, READS, Reads
 
 REPLY_COPIES_MAX = 3
@@ -28,7 +28,7 @@ SPARE_BYTES = 32 * MB
 SETTLING_SECONDS = 1.5
 END = b"end of the load"
 FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "64gb"]
-BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000}
+BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
 
 
 @dataclass
@@ -115,7 +115,8 @@ def run_family(name: str, reads: Reads, options: argparse.Namespace) -> list[str
         return []
     size, findings = max(options.size // reads.size_divisor, BULK), []
     with launcher() as launch:
-        nodes = launch.kvorum(options.kvorum, options.port, options.nodes, FLAGS)
+        limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * (name in FAMILIES and FAMILIES[name].spills)
+        nodes = launch.kvorum(options.kvorum, options.port, options.nodes, FLAGS + limits)
         fill(nodes[0].port, name, size)
         leader = next(node for node in nodes if "role=leader" in cli(node.port, "info"))
         proxy, work = start_proxy(launch, options, leader), work_by_command(leader.port)

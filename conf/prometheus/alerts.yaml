@@ -130,6 +130,14 @@ groups:
           summary: "{{ $labels.instance }} has suspended a search index"
           description: Its log names the index. Raise the memory limit, delete keys or drop the index.
 
+      - alert: KvorumSpillingStopped
+        expr: max_over_time(kvorum_spill_stopped[2m]) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot spill any more"
+          description: Its spill disk is full or fails, so it evicts or refuses writes early. Make room on that disk.
+
       - alert: KvorumWorkerStalled
         expr: kvorum_worker_stretch_seconds > 0.1
         labels: {severity: warning}

@@ -27,6 +27,7 @@ EVERYTHING = {
 REFUSED = {
     "auth.password=": "auth.existingSecret",
     "size=2": "size",
+    "spill.max=40Gi": "max",
     "replicaCount=3": "replicaCount",
     "backup.keep=0": "keep",
     "userId=0": "userId",
@@ -95,6 +96,14 @@ def check_stopping(objects: Objects, shutdown_seconds: int) -> None:
     assert nodes["spec"]["terminationGracePeriodSeconds"] > int(hook_seconds) + shutdown_seconds
 
 
+def check_spilling() -> None:
+    pod = pod_templates(render(MINIMAL | {"spill": {"max": "40gb", "volume": {"emptyDir": {}}}}))[0]["spec"]
+    (container,) = pod["containers"]
+    env = {entry["name"]: entry.get("value") for entry in container["env"]}
+    assert env["KVORUM_SPILL_MAX"] == "40gb" and {"name": "spill", "emptyDir": {}} in pod["volumes"]
+    assert {"name": "spill", "mountPath": env["KVORUM_SPILL_DIR"]} in container["volumeMounts"]
+
+
 def check_memory(objects: Objects, maxmemory: str | None) -> None:
     (container,) = pod_templates(objects)[0]["spec"]["containers"]
     assert container["resources"]["limits"] == {"memory": "2Gi"}
@@ -133,4 +142,5 @@ def check(network: Network) -> None:
         check_memory(objects, None)
     for value in "60%", "1gb", 100_000_000, 0:
         check_memory(render(MINIMAL | {"memory": {"maxmemory": value}}), str(value))
+    check_spilling()
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")

@@ -30,7 +30,9 @@ use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{BACKGROUND, Cases, FAMILIES, Family, known_templates};
 use crate::harness::random_commands::reply::Reply;
 use crate::harness::random_commands::template::{Request, Templates};
+use crate::harness::spilling::{figure, start_cold, wait_until_cold};
 
+const FLAGS: &[&str] = &["--appendfsync", "no"];
 const COMMAND_COUNT: ByLength<u64> = ByLength { short: 1_000, long: 6_000 };
 /// Commands are sent in pipelines of up to this many templates, so that reads also ride along behind writes.
 const PIPELINE_MAX: usize = 24;
@@ -39,20 +41,28 @@ const BACKGROUND_ONE_IN: usize = 24;
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp2() {
-    compare_in("2");
+    compare_in("2", &Cluster::start(1, FLAGS), &mut || ());
 }
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp3() {
-    compare_in("3");
+    compare_in("3", &Cluster::start(1, FLAGS), &mut || ());
 }
 
-fn compare_in(protocol: &str) {
+#[test]
+fn random_commands_get_the_oracles_replies_with_every_string_cold() {
+    let Some(cluster) = start_cold(1, FLAGS) else { return };
+    let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    compare_in("2", &cluster, &mut || wait_until_cold(node, &mut connection));
+    assert_eq!(figure(node, "spill_stalls"), 0);
+}
+
+fn compare_in(protocol: &str, cluster: &Cluster, before_pipeline: &mut dyn FnMut()) {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
         return println!("SKIPPED: the differential test needs Valkey 9.1, or KVORUM_ORACLE");
     }
-    let cluster = Cluster::start(1, &["--appendfsync", "no"]);
+
     let chosen = std::env::var("KVORUM_DIFFERENTIAL_FAMILY").ok();
     let is_chosen = |family: &&Family| chosen.as_ref().is_none_or(|name| name == family.name);
     assert!(FAMILIES.iter().any(|family| is_chosen(&family)), "no family is named {chosen:?}");
@@ -65,13 +75,13 @@ fn compare_in(protocol: &str) {
         }
         let subscribers = Subscribers::start([cluster.nodes[0].connect(), oracle.connect()], oracle.version());
         let servers = Servers { connections, subscribers, history: VecDeque::new(), replay: String::new() };
-        let count = compare_family(family, oracle.version(), servers);
+        let count = compare_family(family, oracle.version(), servers, before_pipeline);
         println!("{}: {count} commands agree with {:?} in RESP{protocol}", family.name, oracle.version());
     }
 }
 
 /// Returns the number of commands drawn.
-fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64 {
+fn compare_family(family: &Family, oracle: Version, mut servers: Servers, before_pipeline: &mut dyn FnMut()) -> u64 {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
     let (started, mut count) = (Instant::now(), 0);
@@ -100,6 +110,7 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64
             .map(|(name, value)| format!("KVORUM_DIFFERENTIAL_{name}={value}"))
             .join(" ");
         let requests: Vec<_> = pipeline.iter().map(|(request, _)| request.clone()).collect();
+        before_pipeline();
         servers.compare_in_any_wrapping(pipeline, &mut wrappings);
         servers.compare_events(&requests);
         servers.compare_contents(family, &mut templates);

@@ -68,6 +68,10 @@ impl Cgroup {
         self
     }
 
+    pub fn is_real(&self) -> bool {
+        self.memory.is_some()
+    }
+
     /// How many processes the kernel has killed at the limit.
     pub fn oom_kills(&self) -> u64 {
         let files =

@@ -28,6 +28,7 @@ pub mod requests;
 pub mod sample;
 pub mod shim;
 pub mod snapshots;
+pub mod spilling;
 pub mod tls;
 pub mod transfer;
 pub mod typed_load;

@@ -25,7 +25,11 @@ struct control {
     volatile int64_t kills;
     /* That each sync takes longer. */
     volatile int64_t sync_ms;
+    /* Of the files with direct I/O, which hold spilled strings. */
+    volatile int64_t direct_fault;
 };
+
+enum { NONE, FULL, UNSUPPORTED, DAMAGED, FAILING, HANGING };
 
 static struct control *control(void) {
     static struct control nothing;
@@ -93,7 +97,29 @@ static void note_old(int file, int64_t offset, int64_t count) {
     close(notes);
 }
 
+static int64_t direct_fault(int file) {
+    return control()->direct_fault && fcntl(file, F_GETFL) & O_DIRECT ? control()->direct_fault : NONE;
+}
+
+ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    while (direct_fault(file) == HANGING)
+        sleep(1);
+    if (direct_fault(file) == FAILING) {
+        errno = EIO;
+        return -1;
+    }
+    ssize_t result = syscall(SYS_pread64, file, bytes, count, offset);
+    if (result > 0 && direct_fault(file) == DAMAGED)
+        ((char *)bytes)[result / 2] ^= 1;
+    return result;
+}
+
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    int64_t fault = direct_fault(file);
+    if (fault == FULL || fault == UNSUPPORTED) {
+        errno = fault == FULL ? ENOSPC : EINVAL;
+        return -1;
+    }
     if (fails())
         return -1;
     pthread_mutex_lock(&notes_lock);

@@ -21,6 +21,17 @@ pub struct Shim {
     library: PathBuf,
 }
 
+/// What happens to direct I/O, in the order of `shim.c`.
+#[derive(Clone, Copy)]
+pub enum DirectFault {
+    None,
+    Full,
+    Unsupported,
+    Damaged,
+    Failing,
+    Hanging,
+}
+
 /// What a disk writes as a whole, or not at all.
 const SECTOR_BYTES: usize = 512;
 
@@ -57,6 +68,7 @@ impl Shim {
         shim.shift_wall_clock(0);
         shim.spare_operations();
         shim.slow_syncs(Duration::ZERO);
+        shim.set_direct_fault(DirectFault::None);
         Some(shim)
     }
 
@@ -104,6 +116,10 @@ impl Shim {
 
     pub fn fail_syncs(&self, fail: bool) {
         self.set(0, i64::from(fail));
+    }
+
+    pub fn set_direct_fault(&self, fault: DirectFault) {
+        self.set(40, fault as i64);
     }
 
     /// Each takes so much longer.

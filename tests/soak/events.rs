@@ -112,7 +112,10 @@ fn store(site: &mut Site, mut requests: Vec<Vec<u8>>) {
         let replies = exchange(&mut connect(site.proxy()), &requests);
         let refused = requests.iter().zip(&replies).filter(|(_, reply)| is_oom(reply));
         let refused_bytes = refused.map(|(request, _)| request.len()).reduce(usize::saturating_add);
-        assert!(refused_bytes.is_none() || site.load.policy != Policy::Cache, "{VIOLATION}a cache gave {replies:?}");
+        assert!(
+            refused_bytes.is_none() || site.load.policy == Policy::NoEviction,
+            "{VIOLATION}a cache gave {replies:?}"
+        );
         *site.load.shared.owed_bytes.lock() = refused_bytes;
         let mut replies = replies.iter();
         requests.retain(|_| matches!(replies.next(), None | Some(Reply::Error(_))));

@@ -28,6 +28,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
     Cache,
+    /// A cache that has room for all keys, and so must keep them.
+    RoomyCache,
     NoEviction,
 }
 
@@ -42,6 +44,8 @@ pub struct Load {
 pub struct Shared {
     /// Whether some keys expire, and requests of the other types go between the SETs.
     pub is_mixed: AtomicBool,
+    /// Whether the writers read and overwrite their keys, instead of adding new ones.
+    pub is_revisiting: AtomicBool,
     /// Counts the starts and ends of faults, so it is odd during a fault.
     pub fault_edges: AtomicU64,
     /// While an event waits for room, the writers only delete, and this much is left to delete.
@@ -72,7 +76,7 @@ struct Writer {
     connection: Option<Connection>,
     random: Random,
     last_number: usize,
-    /// Under `noeviction`, the keys without an expiry that may exist.
+    /// Unless keys may be evicted, those without an expiry that may exist.
     stored: Vec<Key>,
 }
 
@@ -86,7 +90,7 @@ struct Key {
 impl Policy {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Cache => "allkeys-lru",
+            Self::Cache | Self::RoomyCache => "allkeys-lru",
             Self::NoEviction => "noeviction",
         }
     }
@@ -188,6 +192,9 @@ impl Writer {
             } else if let Some(bytes) = owed_bytes {
                 self.delete_keys(bytes);
                 std::thread::sleep(RETRY_PAUSE);
+            } else if self.shared.is_revisiting.load(Relaxed) && !self.stored.is_empty() {
+                self.revisit_keys();
+                std::thread::sleep(RETRY_PAUSE);
             } else if self.shared.is_mixed.load(Relaxed) && self.random.below(4) == 0 {
                 let requests = types::requests(self.random.below(types::TEMPLATES.len()), &mut self.random);
                 self.send(&requests);
@@ -207,7 +214,7 @@ impl Writer {
             let mut words = vec![b"SET", name.as_bytes(), key.value(&self.shared.noise)];
             if self.shared.is_mixed.load(Relaxed) && self.random.below(8) == 0 {
                 words.extend([b"PX", life_ms.as_bytes()]);
-            } else if self.policy == Policy::NoEviction {
+            } else if self.policy != Policy::Cache {
                 lasting.push((index, key));
             }
             requests.push(encode(&words));
@@ -224,6 +231,28 @@ impl Writer {
         if refused_count > 0 {
             self.delete_keys(2 * refused_count * value_bytes);
         }
+    }
+
+    /// Half of the reads are for a fiftieth of the keys. The last key gets a value of another length.
+    fn revisit_keys(&mut self) {
+        let count = self.stored.len();
+        let indexes = [count.div_ceil(50), count].repeat(8).into_iter().map(|count| self.random.below(count));
+        let indexes: Vec<usize> = indexes.collect();
+        let mut requests: Vec<_> = indexes.iter().map(|index| encode(&["GET", &self.stored[*index].name()])).collect();
+        let last = indexes[indexes.len() - 1];
+        let new = Key { value_bytes: self.stored[last].value_bytes - 1, ..self.stored[last] };
+        requests.push(encode(&[b"SET", new.name().as_bytes(), new.value(&self.shared.noise)]));
+        let (edges, sent) = (self.shared.fault_edges.load(Relaxed), Instant::now());
+        let replies = self.send(&requests);
+        for (key, reply) in indexes.iter().map(|index| self.stored[*index]).zip(&replies) {
+            let is_right = matches!(reply, Reply::Bulk(value) if value == key.value(&self.shared.noise));
+            if key.must_exist && !is_right && !matches!(reply, Reply::Error(_)) {
+                self.report(&format!("{} was read as {:.20}", key.name(), reply.text()));
+            }
+        }
+        let must_exist = matches!(replies.get(indexes.len()), Some(Reply::Simple(_)));
+        self.shared.note_sets(must_exist.into(), new.value_bytes, sent.elapsed(), edges);
+        self.stored[last] = Key { must_exist, ..new };
     }
 
     fn delete_keys(&mut self, bytes: usize) {
@@ -256,7 +285,7 @@ impl Writer {
             let Reply::Error(error) = reply else { continue };
             count(&error.replace(|letter: char| letter.is_ascii_digit(), ""));
             is_serving &= !error.starts_with("LOADING") && !error.starts_with("CLUSTERDOWN");
-            if self.policy == Policy::Cache && is_oom(reply) {
+            if self.policy != Policy::NoEviction && is_oom(reply) {
                 self.report(&format!("a cache answered {:.70} with {error}", request.escape_ascii().to_string()));
             }
         }

@@ -17,4 +17,5 @@ mod events;
 mod load;
 mod recorder;
 mod site;
+mod spilling;
 mod types;

@@ -41,6 +41,13 @@ memory:
   # With noeviction a full node refuses writes. For a cache, choose allkeys-weighted.
   policy: noeviction
 
+# Keeps the least used strings on disk; see docs/operate/spilling.md.
+spill:
+  # Most space for them, such as 40gb: a little over twice the data that does not fit in memory. Empty turns it off.
+  max: ""
+  # The source of their volume, such as {emptyDir: {}} for the machine's own disk. Default: the data volume.
+  volume: {}
+
 # Each pod's request. There is no limit, because throttling causes elections.
 cpu: 500m
 

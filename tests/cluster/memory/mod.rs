@@ -21,6 +21,8 @@ mod resident_size;
 #[cfg(target_os = "linux")]
 mod restarts;
 #[cfg(target_os = "linux")]
+mod spilling;
+#[cfg(target_os = "linux")]
 mod transfers;
 mod unread;
 mod used_memory;

@@ -85,6 +85,12 @@ spec:
             - {name: KVORUM_MAXMEMORY, value: {{ include "kvorum.word" .Values.memory.maxmemory }}}
             {{- end }}
             - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy }}}
+            {{- with .Values.spill.max }}
+            - {name: KVORUM_SPILL_MAX, value: {{ quote . }}}
+            {{- end }}
+            {{- if .Values.spill.volume }}
+            - {name: KVORUM_SPILL_DIR, value: /spill}
+            {{- end }}
             {{- if .Values.zones.enabled }}
             - name: KVORUM_AVAILABILITY_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
@@ -130,6 +136,9 @@ spec:
             limits: {memory: {{ .Values.memory.limit }}}
           volumeMounts:
             - {name: data, mountPath: /data}
+            {{- if .Values.spill.volume }}
+            - {name: spill, mountPath: /spill}
+            {{- end }}
             - {name: password, mountPath: /run/secrets/kvorum, readOnly: true}
             {{- if $authorities }}
             - {name: authorities, mountPath: /run/authorities, readOnly: true}
@@ -139,6 +148,10 @@ spec:
             {{- end }}
       volumes:
         {{- with $authorities }}{{ nindent 8 . }}{{ end }}
+        {{- with .Values.spill.volume }}
+        - name: spill
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
         - name: password
           secret: {secretName: {{ include "kvorum.passwordSecret" . | quote }}}
         {{- if .Values.tls.enabled }}

@@ -1,0 +1,210 @@
+//! More data than memory: large requests, the bounds of spilling, and faults of the spill disk.
+
+use std::ops::Range;
+
+use crate::harness::cgroup::{Cgroup, check_within_limit};
+use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::launch::check_refused;
+use crate::harness::queries::{call, wait_for_info, wait_for_page};
+use crate::harness::requests::{check, connect, say};
+use crate::harness::shim::{DirectFault, Shim};
+use crate::harness::spilling::{DIRECTORY, figure, let_spill, prepare_cold, start_cold, wait_until_cold};
+use crate::harness::transfer::keys_in;
+use crate::harness::{Cluster, KVORUM, LIMIT, Node, WAIT, eventually};
+
+const LIMIT_MIB: u64 = 128;
+const VALUE_BYTES: usize = 100_000;
+
+fn prepare(spill_max: &str, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(1, &[PLAIN, &["--appendfsync", "no"], flags].concat());
+    cluster.nodes[0].cgroup = Some(Cgroup::new(LIMIT_MIB));
+    let_spill(&mut cluster.nodes[0], spill_max);
+    cluster
+}
+
+fn start(cluster: &mut Cluster) -> &mut Node {
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    &mut cluster.nodes[0]
+}
+
+fn value_of(key: usize) -> String {
+    format!("{key:010}").repeat(VALUE_BYTES / 10)
+}
+
+/// Returns the first key that is refused.
+fn store(node: &Node, mut keys: Range<usize>) -> Option<usize> {
+    let mut connection = connect(node);
+    keys.find(|key| {
+        let reply = connection.call(&["SET", &key.to_string(), &value_of(*key)]).expect("answers").text();
+        assert!(reply == "OK" || reply.starts_with("OOM"), "{reply}");
+        reply != "OK"
+    })
+}
+
+fn check_values(node: &Node, keys: Range<usize>) {
+    let mut connection = connect(node);
+    keys.for_each(|key| assert!(say(&mut connection, &format!("GET {key}")) == value_of(key), "key {key}"));
+}
+
+#[test]
+fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
+    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..3000), None);
+    let keys = |count: usize| (0..count).map(|key| key.to_string()).collect::<Vec<_>>().join(" ");
+    let mut connection = connect(node);
+    assert_eq!(say(&mut connection, &format!("RPUSH list {}", keys(3000))), "3000");
+    for request in [format!("MGET {}", keys(3000)), format!("BITOP OR sum {}", keys(3000)), "SORT list GET *".into()] {
+        check(&mut connection, &[(&request, "OOM")]);
+    }
+    let reads: String = (0..3000).map(|key| format!("GET {key} ; ")).collect();
+    assert!(say(&mut connection, &format!("MULTI ; {reads}EXEC")).contains("OOM"));
+    let script = "for i = 0, 2999 do redis.call('APPEND', i, 'x') end";
+    assert!(call(node, &["EVAL", script, "0"]).contains("OOM"));
+    let values = (0..50).map(value_of).collect::<Vec<_>>().join(" ");
+    for request in [&format!("MGET {}", keys(50)), "SORT_RO list LIMIT 0 50 GET *", "SORT list LIMIT 0 50 GET *"] {
+        let reply = say(&mut connection, request);
+        assert!(reply == values, "{request:.20}: {reply:.100}");
+    }
+    let renames: Vec<_> = (1000..3000).map(|key| format!("RENAME {key} renamed{key}")).collect();
+    assert!(say(&mut connection, &renames.join(" ; ")).split(" ; ").all(|reply| reply == "OK"));
+    check_values(node, 0..1000);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_scan_leaves_strings_cold_and_a_string_that_is_read_often_returns() {
+    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..2000), None);
+    let written = figure(node, "spill_written_bytes");
+    (0..2).for_each(|_| check_values(node, 0..2000));
+    assert!(figure(node, "spill_written_bytes") - written < 40 << 20, "two scans read 400 MB");
+    let reads_nothing = || {
+        let before = figure(node, "spill_reads");
+        check_values(node, 0..20);
+        figure(node, "spill_reads") == before
+    };
+    eventually(WAIT, || "the strings are hot".to_owned(), reads_nothing);
+    assert_eq!(call(node, &["FLUSHALL"]), "OK");
+    eventually(WAIT, || "only the open file is left".to_owned(), || figure(node, "spill_file_bytes") <= 8 << 20);
+    wait_for_page(node, "/metrics", "kvorum_spill_max_bytes 1073741824");
+}
+
+#[test]
+fn a_cache_evicts_at_half_of_spill_max_and_its_files_stay_within_it() {
+    let mut cluster = prepare("256mb", &["--storage", "memory", "--maxmemory-policy", "allkeys-random"]);
+    let node = start(&mut cluster);
+    for step in 0..30 {
+        assert_eq!(store(node, step * 200..(step + 1) * 200), None);
+        assert!(figure(node, "spill_file_bytes") <= 256 << 20);
+    }
+    assert!(figure(node, "evicted_keys") > 0 && figure(node, "spill_compacted_bytes") > 0);
+    assert!((100..128).contains(&(figure(node, "spill_cold_bytes") >> 20)), "{}", call(node, &["INFO", "memory"]));
+    check_within_limit(node);
+}
+
+#[test]
+fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
+    let mut cluster = prepare("1gb", &["--log-bytes-max", "160mb"]);
+    let file = cluster.directory().join("backup.rdb");
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..3000), None);
+    eventually(LIMIT, || node.log(), || node.log().contains("wrote a snapshot"));
+    node.kill();
+    let node = start(&mut cluster);
+    check_values(node, 0..3000);
+    check_within_limit(node);
+    if !node.cgroup.as_ref().is_some_and(Cgroup::is_real) {
+        return println!("no memory cgroup can be made, so an offline backup cannot be limited");
+    }
+    node.stop();
+    let (directory, name) = (node.directory.display().to_string(), file.display().to_string());
+    node.program = [KVORUM, "backup", &name].map(str::to_owned).into();
+    node.flags = ["--spill-dir", DIRECTORY, "--data-dir", &directory].map(str::to_owned).into();
+    node.start();
+    assert_eq!(node.wait(LIMIT), Some(0), "{}", node.log_tail());
+    let keys = keys_in(&std::fs::read(file).unwrap());
+    assert!((0..3000).all(|key| keys[&key.to_string()] == value_of(key)));
+}
+
+#[test]
+fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
+    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return println!("SKIPPED: no C compiler") };
+    shim.load_into(&mut cluster.nodes[0]);
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..1000), None);
+    shim.set_direct_fault(DirectFault::Full);
+    let refused = store(node, 1000..2000).expect("the memory fills up");
+    wait_for_info(node, "spill_stopped:1");
+    assert!(node.log().contains("cannot write to the spill disk") && figure(node, "spill_write_errors") > 0);
+    check_values(node, 0..refused);
+    shim.set_direct_fault(DirectFault::None);
+    eventually(WAIT, || node.log(), || store(node, refused..2000).is_none());
+    check_values(node, 0..2000);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
+    let Some(mut cluster) = prepare_cold(3, &[PLAIN, &AT_EASE].concat()) else { return };
+    let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return println!("SKIPPED: no C compiler") };
+    shims.iter().zip(&mut cluster.nodes).for_each(|(shim, node)| shim.load_into(node));
+    assert_eq!(store(start(&mut cluster), 0..3), None);
+    let faults = [
+        (DirectFault::Damaged, "a value has a wrong checksum"),
+        (DirectFault::Failing, "a read has failed twice"),
+        (DirectFault::Hanging, "it has not answered for 10 seconds"),
+    ];
+    for (key, (fault, message)) in faults.into_iter().enumerate() {
+        let leader = cluster.leader_of("absent");
+        let node = &mut cluster.nodes[leader];
+        wait_until_cold(node, &mut connect(node));
+        shims[leader].set_direct_fault(fault);
+        assert!(connect(node).call(&["GET", &key.to_string()]).is_err(), "{message}");
+        assert_eq!(node.wait(LIMIT), Some(1));
+        assert!(node.log().contains(&format!("{DIRECTORY} is faulty: {message}")), "{}", node.log_tail());
+        check_values(&cluster.nodes[cluster.leader_of("absent")], key..key + 1);
+        shims[leader].set_direct_fault(DirectFault::None);
+        cluster.nodes[leader].start();
+        cluster.wait_ready();
+    }
+}
+
+#[test]
+fn a_directory_that_cannot_spill_is_refused_at_the_start() {
+    let mut cluster = prepare("1gb", &[]);
+    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return println!("SKIPPED: no C compiler") };
+    let node = &mut cluster.nodes[0];
+    shim.load_into(node);
+    shim.set_direct_fault(DirectFault::Unsupported);
+    check_refused(node, "does not allow direct I/O");
+    for (directory, message) in [("/dev/shm", "is in memory"), ("/dev/null/spill", "cannot write to /dev/null/spill")] {
+        node.replace_flag("--spill-dir", directory);
+        check_refused(node, message);
+    }
+    node.replace_flag("--spill-max", "1mb");
+    check_refused(node, "is not between 128mb and");
+}
+
+#[test]
+fn blind_commands_read_nothing_and_others_find_their_strings_in_any_database() {
+    let Some(cluster) = start_cold(1, &[PLAIN, &["--storage", "memory"]].concat()) else { return };
+    let (node, mut connection) = (&cluster.nodes[0], connect(&cluster.nodes[0]));
+    let mut check = |requests, replies| {
+        wait_until_cold(node, &mut connection);
+        assert_eq!(say(&mut connection, requests), replies);
+    };
+    check("MSET a 1 b 2 c 3 d 4 e 5", "OK");
+    check(
+        "STRLEN a ; TYPE a ; EXISTS a ; EXPIRE a 999 ; SETNX a 0 ; SET d 0 ; DEL e",
+        "1 ; string ; 1 ; 1 ; 0 ; OK ; 1",
+    );
+    assert_eq!(figure(node, "spill_reads"), 0);
+    check("GET a ; SET a 7 ; MGET a b ; DEL b", "1 ; OK ; 7 2 ; 1");
+    check("MULTI ; SWAPDB 0 1 ; SELECT 1 ; INCR c ; EXEC", "OK ; QUEUED ; QUEUED ; QUEUED ; OK OK 4");
+    check("MOVE c 0 ; SELECT 0 ; GET c", "1 ; OK ; 4");
+}
