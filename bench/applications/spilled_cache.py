@@ -14,14 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from django.core.cache.backends.redis import RedisCache
 from harness.cgroups import Cgroup
-from harness.client import LOOPBACK, ask, cli, info
-from harness.nodes import MB, Node, launcher, wait_on
+from harness.client import LOOPBACK, ask, cli, connect, exchange, info
+from harness.nodes import HTTP_PORT_OFFSET, MB, Node, launcher, wait_on
 from harness.options import make_parser
 from redis.exceptions import RedisError
 
 LIMIT_BYTES = 256 * MB
 # The sizes of the pages, in turn.
-SIZES = [600, 2000, 4000, 4000, 9000, 30_000] * 30 + [200_000, 900_000]
+SIZES = [600, 2000, 4000, 9000, 30_000, 80_000] * 15 + [200_000, 900_000]
 KEY_COUNT = 5 * LIMIT_BYTES * len(SIZES) // sum(SIZES)
 NOISE = random.randbytes(2 * MB)
 STEP_SECONDS_MAX = 900
@@ -83,7 +83,10 @@ def move_slots(nodes: list[Node]) -> None:
 
 
 def is_whole(node: Node) -> bool:
-    return sum(node.groups("keys")) == KEY_COUNT and "cluster_state:ok" in ask(node.port, "CLUSTER KVORUM INFO")
+    """The node has all keys, and the cluster can spare another node."""
+    with connect(node.port + HTTP_PORT_OFFSET) as connection:
+        is_ready = b" 200 " in exchange(connection, b"GET /readyz/node HTTP/1.0\r\n\r\n", 1)
+    return is_ready and sum(node.groups("keys")) == KEY_COUNT
 
 
 def main() -> None:

@@ -44,6 +44,9 @@ pub(crate) struct Balance {
     pub capacity_bytes: u64,
     /// The part of the capacity that is on the spill disk.
     pub cold_capacity_bytes: u64,
+    /// On a node that relies on that: the room for one request once all strings have spilled. § A cache evicts for no
+    /// larger request, since it would lose all its cold keys and gain little.
+    pub swept_room_bytes: Option<u64>,
     pub spilled: Spilled,
     /// The charge beside the data and the grants, and the part of it that no pass has tried to return yet.
     pub overhead_bytes: u64,
@@ -275,7 +278,10 @@ impl Books {
         let overhead_bytes = (charge_bytes + hollow_bytes + spilled.bytes).saturating_sub(data_bytes + granted_bytes);
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
         let hot_bytes = limit_bytes.saturating_sub(kept_bytes + lasting_bytes);
-        let cold_capacity_bytes = spilled.capacity_bytes(hot_bytes);
+        let settled_bytes = limit_bytes.saturating_sub(kept_bytes + self.lasting.settled_bytes(limit_bytes));
+        let cold_capacity_bytes = spilled.capacity_bytes(hot_bytes, settled_bytes.saturating_sub(hot_bytes));
+        let fixed_bytes = data_bytes.saturating_sub(hollow_bytes + spilled.bytes + spilled.spillable_bytes);
+        let swept_bytes = settled_bytes.saturating_sub(fixed_bytes) + working_bytes / 2;
         Balance {
             limit_bytes,
             reserve_bytes,
@@ -284,6 +290,7 @@ impl Books {
             data_bytes,
             capacity_bytes: hot_bytes + hollow_bytes + cold_capacity_bytes,
             cold_capacity_bytes,
+            swept_room_bytes: (cold_capacity_bytes > 0).then_some(swept_bytes),
             spilled,
             overhead_bytes,
             gap_bytes: overhead_bytes.saturating_sub(lasting_bytes),

@@ -10,6 +10,8 @@ use std::time::Duration;
 const OVERHEAD_BYTES_MIN: u64 = 16 << 20;
 /// The capacity takes this long to rise by one working room.
 const RISE_TIME: Duration = Duration::from_secs(8);
+/// The settled overhead rises this many times more slowly.
+const SETTLING_FACTOR: u64 = 4;
 /// A pass that leaves the node short takes at least this part of the working room from the capacity.
 const STEP_PART: u64 = 8;
 
@@ -29,6 +31,8 @@ pub(crate) struct Spilled {
 #[derive(Debug, Default)]
 pub(super) struct Lasting {
     bytes: u64,
+    /// Follows `bytes` upwards slowly, and only while the overhead stays that high.
+    settled_bytes: u64,
 }
 
 /// Never granted: it is for the program's own file, for votes and deletions, and for errors of measurement.
@@ -42,9 +46,15 @@ pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
 }
 
 impl Spilled {
-    /// What spilling adds to a capacity in memory of `hot_bytes`. § It does not depend on how far the sweep has come.
-    pub(super) fn capacity_bytes(self, hot_bytes: u64) -> u64 {
-        (self.bytes + self.spillable_bytes).saturating_sub(hot_bytes / HOT_PART).min(self.room_bytes.max(self.bytes))
+    /// What spilling adds to a capacity in memory of `hot_bytes`, which has lately fallen by `fallen_bytes`. It does
+    /// not depend on how far the sweep has come.
+    ///
+    /// § Evicting a cold key frees only its stub, so a short rise of the overhead would empty a cache. Hot strings
+    /// give way to that rise instead, and then writers wait.
+    pub(super) fn capacity_bytes(self, hot_bytes: u64, fallen_bytes: u64) -> u64 {
+        let fallen_bytes = fallen_bytes.min(self.bytes);
+        let bytes = (self.bytes + self.spillable_bytes + fallen_bytes).saturating_sub(hot_bytes / HOT_PART);
+        bytes.min(self.room_bytes.max(self.bytes))
     }
 }
 
@@ -53,10 +63,16 @@ impl Lasting {
         self.bytes.max(OVERHEAD_BYTES_MIN.min(limit_bytes / 8))
     }
 
+    pub fn settled_bytes(&self, limit_bytes: u64) -> u64 {
+        self.settled_bytes.max(Self::default().bytes(limit_bytes))
+    }
+
     /// Follows a lower overhead, slowly.
     pub fn note_overhead(&mut self, overhead_bytes: u64, limit_bytes: u64, elapsed: Duration) {
         let fall_bytes = working_bytes(limit_bytes) as f64 * elapsed.div_duration_f64(RISE_TIME);
         self.bytes = self.bytes.min(overhead_bytes.max(self.bytes.saturating_sub(fall_bytes as u64)));
+        let risen_bytes = overhead_bytes.min(self.settled_bytes.saturating_add(fall_bytes as u64 / SETTLING_FACTOR));
+        self.settled_bytes = self.settled_bytes.max(risen_bytes).min(self.bytes(limit_bytes));
     }
 
     /// A pass has left this overhead. Of the data, `freed_bytes` went while it ran, and may have left new gaps.
@@ -72,6 +88,20 @@ mod tests {
 
     const MB: u64 = 1 << 20;
     const LIMIT: u64 = 1024 * MB;
+
+    #[test]
+    fn only_an_overhead_that_stays_lowers_the_capacity_of_a_node_that_spills() {
+        let spilled = Spilled { bytes: 5000 * MB, spillable_bytes: 600 * MB, room_bytes: 9000 * MB };
+        assert_eq!(800 * MB + spilled.capacity_bytes(800 * MB, 0), 6200 * MB);
+        assert!(spilled.capacity_bytes(0, 800 * MB) >= 6200 * MB);
+        for (overhead_bytes, settled_bytes) in [(10 * MB, 16 * MB), (200 * MB, 200 * MB)] {
+            let mut lasting = Lasting::default();
+            lasting.note_pass(200 * MB, 0, LIMIT);
+            assert_eq!(lasting.settled_bytes(LIMIT), 16 * MB);
+            (0..100).for_each(|_| lasting.note_overhead(overhead_bytes, LIMIT, Duration::from_secs(1)));
+            assert_eq!(lasting.settled_bytes(LIMIT), settled_bytes);
+        }
+    }
 
     #[test]
     fn overhead_lasts_only_after_a_pass_and_is_given_back_slowly() {

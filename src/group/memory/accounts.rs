@@ -184,6 +184,10 @@ impl MemoryAccounts {
         let balance @ Balance { capacity_bytes, wanted_bytes, working_bytes, limit_bytes, .. } = self.ledger.balance();
         let capacity_bytes = capacity_bytes.saturating_sub(moving_bytes);
         let least_bytes = (data_bytes - evictable_bytes + capacity_bytes / KEPT_PART).min(capacity_bytes);
+        // § While the spill disk has room, the sweep serves the waiting writes.
+        let wanted_bytes = balance.swept_room_bytes.map_or(wanted_bytes, |bytes| {
+            wanted_bytes.min(bytes).saturating_sub(balance.capacity_bytes_max() - balance.capacity_bytes)
+        });
         let cache_bytes =
             capacity_bytes.saturating_sub(wanted_bytes.saturating_sub(working_bytes / 2)).max(least_bytes);
         let is_half_full =

@@ -90,7 +90,13 @@ impl Sweep {
     /// By how much the data in memory exceeds the capacity for it. Unlike the ledger, this sees replicas that load.
     fn excess_bytes(&self, balance: &Balance) -> i64 {
         let hot_bytes = |state: &Arc<GroupState>| signed(bytes_of(state)) - signed(state.keyspace.cold_size().bytes);
-        self.states().iter().map(hot_bytes).sum::<i64>() - signed(balance.hot_capacity_bytes())
+        let states = self.states();
+        // The capacity does not follow the overhead during a load, so a load leaves room for that to grow.
+        let is_loading = states.iter().any(|state| {
+            !state.has_replayed() || !state.progress.installs().is_multiple_of(2) || state.progress.lacks_keys()
+        });
+        let margin_bytes = if is_loading { signed(balance.working_bytes / 4 * 3) } else { 0 };
+        states.iter().map(hot_bytes).sum::<i64>() + margin_bytes - signed(balance.hot_capacity_bytes())
     }
 
     fn states(&self) -> Vec<Arc<GroupState>> {

@@ -49,7 +49,7 @@ fn check_values(node: &Node, keys: Range<usize>) {
 
 #[test]
 fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
-    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
     let node = start(&mut cluster);
     assert_eq!(store(node, 0..3000), None);
     let keys = |count: usize| (0..count).map(|key| key.to_string()).collect::<Vec<_>>().join(" ");
@@ -70,6 +70,7 @@ fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
     let renames: Vec<_> = (1000..3000).map(|key| format!("RENAME {key} renamed{key}")).collect();
     assert!(say(&mut connection, &renames.join(" ; ")).split(" ; ").all(|reply| reply == "OK"));
     check_values(node, 0..1000);
+    assert_eq!(figure(node, "evicted_keys"), 0);
     check_within_limit(node);
 }
 

@@ -127,7 +127,7 @@ impl Room {
             let room_bytes = balance.capacity_bytes + balance.working_bytes - self.least_bytes();
             let fits_beside_data = balance.data_bytes + bytes <= room_bytes;
             // The write itself needs memory too, and a cache must not be emptied for a write that is then refused.
-            let evicts = purpose == Use::Write && bytes + bytes / 2 <= room_bytes - balance.cold_capacity_bytes;
+            let evicts = purpose == Use::Write && bytes + bytes / 2 <= balance.swept_room_bytes.unwrap_or(room_bytes);
             let spills = balance.cold_capacity_bytes > 0 && balance.data_bytes + bytes <= balance.capacity_bytes;
             let hot_bytes = balance.data_bytes.saturating_sub(balance.spilled.bytes);
             if hot_bytes < least_data_bytes || (evicts && fits_beside_data) {
