@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
+use crate::clock::{Boottime, GroupClock, LastStamp, STAMP_LEAD_MS_MAX, Timestamp};
 use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
 use crate::collections::SortedMap;
 use crate::group::indexing::Footprint;
@@ -209,12 +209,15 @@ impl GroupState {
     ///
     /// § An entry found in the log at start was stamped before the node went down, and an entry that came with a
     /// snapshot may be of any age. Treating such a stamp as current would set the group's clock back by that age. After
-    /// a restart of the whole group, keys would then outlive their expiry by the downtime.
+    /// a restart of the whole group, keys would then outlive their expiry by the downtime. An entry that the
+    /// replica had missed can be as old, which only the wall clock shows. If that clock is wrong instead, the age stays
+    /// unknown, and as a new leader the replica asks the other voters for the time.
     pub fn advance_stamp(&self, index: u64, stamp: Timestamp) -> Timestamp {
         let last = self.stamp.fetch_max(stamp.0, Ordering::AcqRel);
         let stamp = last.max(stamp.0);
         let known_last = self.found_last.map_or(0, |found| found.index).max(self.restored_last.load(Ordering::Relaxed));
-        if known_last < index || self.stamp_seen.load(Ordering::Acquire) != 0 {
+        let is_recent = || Timestamp::wall_now().0.saturating_sub(stamp) <= STAMP_LEAD_MS_MAX;
+        if self.stamp_seen.load(Ordering::Acquire) != 0 || (known_last < index && is_recent()) {
             self.see_stamp(stamp.saturating_sub(last));
         }
         Timestamp(stamp)
@@ -377,6 +380,7 @@ impl Moved {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::simulated;
     use crate::keyspace::HashSecret;
     use crate::raft::stored_membership as membership;
 
@@ -395,7 +399,12 @@ mod tests {
 
     const HOUR_MS: i64 = 3_600_000;
 
+    fn set_wall(wall: Timestamp) {
+        simulated::set(Some(simulated::Clocks { boot: Boottime(1 << 50), wall }));
+    }
+
     fn state(found_last: Option<u64>) -> GroupState {
+        set_wall(Timestamp(0));
         let found_last = found_last.map(|index| LogId::new(LeaderId { term: 1, node_id: 1 }, index));
         GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), found_last)
     }
@@ -416,6 +425,14 @@ mod tests {
         assert_eq!(clock_at_election(&replayed, wall), wall);
         // The wall clock may be behind the log as well.
         assert_eq!(clock_at_election(&replayed, Timestamp(0)), replayed.stamp());
+    }
+
+    #[test]
+    fn entries_that_were_missed_before_a_restart_do_not_set_the_clock_back() {
+        let (lagging, wall) = (state(Some(9)), Timestamp(100 * HOUR_MS));
+        set_wall(wall);
+        lagging.advance_stamp(10, Timestamp(wall.0 - HOUR_MS));
+        assert_eq!(clock_at_election(&lagging, wall), wall);
     }
 
     #[test]
