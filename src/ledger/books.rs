@@ -209,6 +209,12 @@ impl Balance {
         self.capacity_bytes.max(self.hot_capacity_bytes() + self.spilled.room_bytes)
     }
 
+    /// What the capacity grows to if further data is like the present. This is the figure to show.
+    pub fn expected_capacity_bytes(&self) -> u64 {
+        let bytes = self.spilled.filling_bytes(self.data_bytes, self.hot_capacity_bytes());
+        bytes.clamp(self.capacity_bytes, self.capacity_bytes_max())
+    }
+
     /// The most that one asker can get. It does not say how its bytes are divided, so they have to fit in one block.
     pub fn grantable_bytes(&self) -> i64 {
         self.free_bytes.min(signed(self.block_bytes))

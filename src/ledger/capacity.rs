@@ -17,6 +17,10 @@ const STEP_PART: u64 = 8;
 
 /// This part of the memory for data stays for the hot ones among the strings that can spill.
 const HOT_PART: u64 = 4;
+/// Stubs that take less than this part of the memory for data are not worth evicting.
+const STUB_PART: u64 = 8;
+/// While what cannot spill takes less than this part of that memory, it says little about the data to come.
+const TELLING_PART: u64 = 16;
 
 /// The data that is on the spill disk, or could go there.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,6 +29,8 @@ pub(crate) struct Spilled {
     pub spillable_bytes: u64,
     /// How large `bytes` may become.
     pub room_bytes: u64,
+    /// What all these strings keep in memory as stubs.
+    pub stub_bytes: u64,
 }
 
 /// The overhead that the capacity allows for.
@@ -53,8 +59,20 @@ impl Spilled {
     /// give way to that rise instead, and then writers wait.
     pub(super) fn capacity_bytes(self, hot_bytes: u64, fallen_bytes: u64) -> u64 {
         let fallen_bytes = fallen_bytes.min(self.bytes);
-        let bytes = (self.bytes + self.spillable_bytes + fallen_bytes).saturating_sub(hot_bytes / HOT_PART);
+        let bytes =
+            (self.bytes + self.spillable_bytes + fallen_bytes).saturating_sub((hot_bytes + fallen_bytes) / HOT_PART);
         bytes.min(self.room_bytes.max(self.bytes))
+    }
+
+    pub fn has_few_stubs(self, hot_bytes: u64) -> bool {
+        self.stub_bytes < hot_bytes / STUB_PART
+    }
+
+    /// The size at which data like the present would fill the memory with what cannot spill.
+    pub(super) fn filling_bytes(self, data_bytes: u64, hot_bytes: u64) -> u64 {
+        let fixed_bytes = data_bytes.saturating_sub(self.bytes + self.spillable_bytes);
+        let factor = (hot_bytes - hot_bytes / HOT_PART) as f64 / fixed_bytes as f64;
+        if fixed_bytes <= hot_bytes / TELLING_PART { u64::MAX } else { (data_bytes as f64 * factor) as u64 }
     }
 }
 
@@ -91,9 +109,10 @@ mod tests {
 
     #[test]
     fn only_an_overhead_that_stays_lowers_the_capacity_of_a_node_that_spills() {
-        let spilled = Spilled { bytes: 5000 * MB, spillable_bytes: 600 * MB, room_bytes: 9000 * MB };
+        let spilled =
+            Spilled { bytes: 5000 * MB, spillable_bytes: 600 * MB, room_bytes: 9000 * MB, ..Spilled::default() };
         assert_eq!(800 * MB + spilled.capacity_bytes(800 * MB, 0), 6200 * MB);
-        assert!(spilled.capacity_bytes(0, 800 * MB) >= 6200 * MB);
+        assert_eq!(spilled.capacity_bytes(0, 800 * MB), 6200 * MB);
         for (overhead_bytes, settled_bytes) in [(10 * MB, 16 * MB), (200 * MB, 200 * MB)] {
             let mut lasting = Lasting::default();
             lasting.note_pass(200 * MB, 0, LIMIT);

@@ -127,7 +127,9 @@ impl<'a> Sending<'a> {
             return Err(SendingError::RulesAcrossSlots(rules));
         }
         let (id, attempt, stamp) = (self.id, self.attempt, self.group.time().clock);
-        let size = self.group.keyspace().slot_size(self.slot).1.to_le_bytes();
+        let keyspace = self.group.keyspace();
+        let size =
+            [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
         let size = if self.replication.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
         let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
         self.relieved = Instant::now();

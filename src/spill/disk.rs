@@ -155,7 +155,7 @@ impl SpillDisk {
     }
 
     /// Exits at once, as an orderly stop could wait for the very string. The log is safe against that.
-    fn stop(&self, reason: &dyn Display) -> ! {
+    pub fn stop(&self, reason: &dyn Display) -> ! {
         let text = format!(
             "stopping, because the spill disk at {} is faulty: {reason}. Its files hold only copies: check the disk \
              or name another spill-dir, and start again",

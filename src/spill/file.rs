@@ -107,6 +107,8 @@ impl Directory {
         if let Some(faults) = &self.simulated {
             return Ok(SpillFile::Simulated(parking_lot::Mutex::default(), faults.clone()));
         }
+        // The directory always looks empty, so a cleaner may have removed it.
+        fs::create_dir_all(&self.path)?;
         let path = self.path.join(format!("{:016x}.spill", crate::random::draw_u64()));
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         fs::remove_file(&path)?;

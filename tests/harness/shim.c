@@ -116,8 +116,8 @@ ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
     int64_t fault = direct_fault(file);
-    if (fault == FULL || fault == UNSUPPORTED) {
-        errno = fault == FULL ? ENOSPC : EINVAL;
+    if (fault == FULL || fault == UNSUPPORTED || fault == FAILING) {
+        errno = fault == FULL ? ENOSPC : fault == FAILING ? EIO : EINVAL;
         return -1;
     }
     if (fails())

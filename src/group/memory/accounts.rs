@@ -20,7 +20,7 @@ use crate::group::credit::{Application, Credit, Loans, Offer, Room, Spare};
 use crate::group::indexing::Suspensions;
 use crate::group::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::group::state_machine::{CatchUp, GroupState, Sweep};
-use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
+use crate::keyspace::{Counters, MarkSettings, Policy, Ranking, Turnover};
 use crate::ledger::{Balance, Ledger};
 use crate::platform::MemoryGauge;
 
@@ -166,8 +166,11 @@ impl MemoryAccounts {
 
     /// Tells the ledger the size of the data, and follows its capacity. Returns what is spare, and that size.
     fn weigh(&self, books: &Books) -> (Spare, u64) {
-        let (policy, mut data_bytes, mut unseen_bytes, mut evictable_bytes) = (self.policy(), 0, 0, 0);
-        let mut reserved_bytes = 0;
+        // § Evicting cold keys frees no memory. So that a passing fault of one spill disk does not empty the cache on
+        // every node, writes are refused at first.
+        let is_interrupted = self.sweep.get().is_some_and(|sweep| sweep.is_interrupted());
+        let policy = self.policy().filter(|_| !is_interrupted);
+        let (mut data_bytes, mut unseen_bytes, mut evictable_bytes, mut reserved_bytes) = (0, 0, 0, 0);
         for (account, _) in books.accounts.values() {
             let (state, bytes) = (&account.state, account.bytes());
             data_bytes += bytes;
@@ -211,7 +214,10 @@ impl MemoryAccounts {
     pub(crate) fn can_evict_for_writes(&self) -> bool {
         let (policy, books) = (self.policy(), self.books.lock());
         let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
-        evictable.sum::<u64>() > self.ledger.balance().capacity_bytes / KEPT_PART
+        let balance = self.ledger.balance();
+        // The sweep serves them too.
+        let swept_bytes = if policy.is_some() { balance.spilled.spillable_bytes } else { 0 };
+        evictable.sum::<u64>() + swept_bytes > balance.hot_capacity_bytes() / KEPT_PART
     }
 
     /// The limit on this node's data: `maxmemory`, or the capacity of a cache if that is less. 0 is none.
@@ -234,8 +240,13 @@ impl MemoryAccounts {
     /// The part of [`Self::used_bytes`] that the policy may not evict.
     pub(crate) fn kept_bytes(&self) -> u64 {
         let (policy, books) = (self.policy(), self.books.lock());
-        let sizes = books.accounts.values().map(|(account, _)| (account, account.bytes()));
-        sizes.map(|(account, bytes)| bytes - account.evictable_bytes(bytes, policy)).sum()
+        // Spared strings are evicted after all if the spill disk fills before the memory does.
+        let balance = self.ledger.balance();
+        let are_kept = balance.expected_capacity_bytes() < balance.capacity_bytes_max()
+            && books.accounts.values().all(|(account, _)| account.evictable_bytes(account.bytes(), policy) == 0);
+        let sizes = books.accounts.values().map(|(account, _)| (account.bytes(), account.state.keyspace.counters()));
+        let policy = policy.filter(|_| !are_kept);
+        sizes.map(|(bytes, counters)| bytes - policy.map_or(0, |policy| evictable_part(bytes, &counters, policy))).sum()
     }
 
     /// The slots that are arriving or frozen. They take from the capacity, but not from `maxmemory`.
@@ -297,6 +308,18 @@ impl MemoryAccounts {
         Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
     }
 
+    /// § Whether the strings that can spill are safe from eviction. They are while every node would run out of memory
+    /// before its disk is full, and their stubs are a small part of that. A cache would lose them all, and gain little.
+    fn spares_strings(&self, books: &Books) -> bool {
+        let has_disk = |peer| books.spill_rooms.get(peer).is_some_and(|bytes| *bytes > 0);
+        self.spill_room_bytes().is_some_and(|bytes| bytes > 0) && {
+            let balance = self.ledger.balance();
+            balance.cold_capacity_bytes > 0
+                && balance.spilled.has_few_stubs(balance.hot_capacity_bytes())
+                && books.peers.iter().all(|(peer, (_, node, _))| node.limit_bytes == 0 || has_disk(peer))
+        }
+    }
+
     pub(crate) fn hear_spill_room(&self, peer: NodeId, bytes: Option<u64>) {
         let rooms = &mut self.books.lock().spill_rooms;
         match bytes {
@@ -339,6 +362,8 @@ impl MemoryAccounts {
         let mut books = self.books.lock();
         books.end_loans();
         let spare_bytes = Room::local(self.weigh(&books).0).credit_bytes();
+        let spares_strings = self.spares_strings(&books);
+        books.accounts.values().for_each(|(account, _)| account.state.keyspace.set_spares_strings(spares_strings));
         let nodes = books.nodes(self);
         let limit_bytes = nodes[0].limit_bytes;
         books.advance_tick(if limit_bytes > 0 { limit_bytes } else { nodes[0].used_bytes().max(CAPACITY_BYTES_MIN) });
@@ -431,8 +456,9 @@ impl Account {
     /// An estimate, for a replica of `bytes`.
     fn evictable_bytes(&self, bytes: u64, policy: Option<Policy>) -> u64 {
         let Some(policy) = policy else { return 0 };
-        let counters = self.state.keyspace.counters();
-        (bytes / counters.keys.max(1)).saturating_mul(policy.evictable_keys(&counters)).min(bytes)
+        let (keyspace, counters) = (&self.state.keyspace, self.state.keyspace.unspared_counters());
+        let spared_bytes = keyspace.bytes().saturating_sub(counters.bytes);
+        evictable_part(bytes.saturating_sub(spared_bytes), &counters, policy)
     }
 
     fn applied_index(&self) -> u64 {
@@ -465,12 +491,13 @@ impl Books {
         }
         self.peers.retain(|_, (heard, ..)| now.duration_since(*heard) < REPORT_AGE_MAX);
         let groups = self.accounts.values().map(|(account, _)| self.group_use(account, policy)).collect();
-        let mut nodes = vec![NodeUse { limit_bytes, groups }];
+        let hot_bytes = memory.does_any_node_spill().then(|| memory.ledger.balance().hot_capacity_bytes());
+        let mut nodes = vec![NodeUse { limit_bytes, groups, hot_bytes }];
         if limit_bytes > 0 && self.limit_changed.is_none_or(|changed| now.duration_since(changed) > LIMIT_SETTLING) {
             for (id, (_, peer, _)) in self.peers.iter() {
                 let newest = |held: &GroupUse| *nodes[0].find(held.group).unwrap_or(held);
                 let groups = peer.groups.iter().map(newest).collect();
-                let mut node = NodeUse { limit_bytes: peer.limit_bytes, groups };
+                let mut node = NodeUse { limit_bytes: peer.limit_bytes, groups, hot_bytes };
                 // § The limit of a peer that spills follows its data. Without this, a cache would evict down to the
                 // size of a replica that lags or is being refilled.
                 if let Some(room_bytes) = self.spill_rooms.get(id).filter(|_| node.limit_bytes > 0) {
@@ -514,4 +541,9 @@ impl Books {
         *evicted_bytes = evicted_bytes.saturating_sub(ticks * tick_bytes);
         self.tick = self.tick.saturating_add(ticks.min(TICKS_PER_CAPACITY));
     }
+}
+
+/// An estimate of what the policy may evict of `bytes`, which these keys take.
+fn evictable_part(bytes: u64, counters: &Counters, policy: Policy) -> u64 {
+    (bytes / counters.keys.max(1)).saturating_mul(policy.evictable_keys(counters)).min(bytes)
 }

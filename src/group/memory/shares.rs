@@ -28,6 +28,9 @@ pub struct NodeUse {
     /// 0 is no limit.
     pub limit_bytes: u64,
     pub groups: Vec<GroupUse>,
+    /// The memory for data, if the limit includes a spill disk. The headroom has to fit in memory.
+    #[serde(skip)]
+    pub hot_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -95,7 +98,8 @@ impl NodeUse {
 
     /// The room kept free below the limit for other groups' writes. A node with a single group needs none.
     fn headroom_bytes(&self) -> u64 {
-        if self.groups.len() > 1 { self.limit_bytes / HEADROOM_PART } else { 0 }
+        let bytes = self.limit_bytes.min(self.hot_bytes.unwrap_or(u64::MAX));
+        if self.groups.len() > 1 { bytes / HEADROOM_PART } else { 0 }
     }
 
     /// The group's weight relative to the heaviest, from 0 to 1. A group of unknown coldness counts as the coldest.
@@ -156,7 +160,7 @@ mod tests {
             wanted_bytes: 0,
             is_led: false,
         };
-        NodeUse { limit_bytes: LIMIT, groups: groups.iter().zip(1..).map(group).collect() }
+        NodeUse { limit_bytes: LIMIT, hot_bytes: None, groups: groups.iter().zip(1..).map(group).collect() }
     }
 
     fn shares(nodes: &[NodeUse]) -> [u64; 2] {

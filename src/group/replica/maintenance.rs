@@ -77,9 +77,9 @@ pub struct Upkeep {
 struct Covered {
     index: Option<u64>,
     computed_bytes: u64,
-    /// The data's largest size since that snapshot began, and since the next one was asked for.
-    data_bytes_max: u64,
-    next_bytes_max: Option<u64>,
+    /// The data's largest sizes since that snapshot began, and since the next one was asked for.
+    data_bytes_max: [u64; 2],
+    next_bytes_max: Option<[u64; 2]>,
 }
 
 /// The sizes that bound a replica's log on disk. Its *threshold* is the larger of the first two.
@@ -262,24 +262,26 @@ impl Upkeep {
         let log_bytes_wanted = bounds.snapshot_at(before as u64);
         let (index, computed_bytes) = (self.log.snapshot_index(), self.group.keyspace().computed_bytes());
         if index != covered.index {
-            let data_bytes_max = covered.next_bytes_max.unwrap_or(0);
+            let data_bytes_max = covered.next_bytes_max.unwrap_or_default();
             *covered = Covered { index, computed_bytes, data_bytes_max, next_bytes_max: None };
         }
-        covered.data_bytes_max = covered.data_bytes_max.max(bounds.data_bytes);
-        covered.next_bytes_max = covered.next_bytes_max.map(|bytes| bytes.max(bounds.data_bytes));
+        let sizes = self.group.keyspace().whole_and_fixed_bytes();
+        for bytes_max in [&mut covered.data_bytes_max].into_iter().chain(&mut covered.next_bytes_max) {
+            *bytes_max = [0, 1].map(|part| bytes_max[part].max(sizes[part]));
+        }
         let has_shrunk = self.group.memory.catch_up.wants_snapshot(self.group.state(), covered.data_bytes_max);
         let replay_bytes =
             self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
         let has_many_entries = applied.index.saturating_sub(index.unwrap_or(0)) >= bounds.entries_max(before as u64);
         let is_due = replay_bytes >= log_bytes_wanted || has_many_entries || has_shrunk || self.group.owes_snapshot();
         let progress = &self.group.state().progress;
-        let is_smaller = bounds.data_bytes < covered.data_bytes_max - covered.data_bytes_max / SHRUNK_PART;
+        let is_smaller = sizes.into_iter().zip(covered.data_bytes_max).any(|(now, max)| now < max - max / SHRUNK_PART);
         let is_demanded = (progress.is_smaller_demanded.swap(false, Ordering::Relaxed) && is_smaller)
             || (index.unwrap_or(0) + 1..=applied.index).contains(&progress.demanded_index.load(Ordering::Relaxed));
         if index >= Some(applied.index) || !(is_due || is_demanded) || self.space.is_short() {
             return;
         }
-        covered.next_bytes_max.get_or_insert(bounds.data_bytes);
+        covered.next_bytes_max.get_or_insert(sizes);
         // openraft drops this request while it is building a snapshot. The next tick asks again.
         let _ = self.group.raft().trigger().snapshot().await;
     }

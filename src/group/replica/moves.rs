@@ -105,12 +105,14 @@ impl Group {
     }
 
     /// Whether the group's nodes can hold `bytes` more of arriving slots. § A node with replicas of both groups holds a
-    /// moving slot twice, so a cache that evicted whatever a move needs could lose all its keys.
-    pub(crate) fn can_take_in(&self, bytes: u64) -> bool {
+    /// moving slot twice, so a cache that evicted whatever a move needs could lose all its keys. Of the bytes,
+    /// `movable_bytes` can spill.
+    pub(crate) fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
         let memory = &self.memory;
+        let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_room_bytes().unwrap_or(0)));
         let (growth_bytes, moving_bytes) = (memory.room(self.id()).growth_bytes, signed(memory.moving_bytes()));
         let excess_bytes = memory.demand(self.id(), signed(bytes)).excess_bytes;
-        let evicts = memory.policy().is_some() && excess_bytes > -signed(memory.limit_bytes() / FULL_PART);
+        let evicts = bytes > 0 && memory.policy().is_some() && excess_bytes > -signed(memory.limit_bytes() / FULL_PART);
         let displaced_bytes_max = signed(memory.ledger.balance().capacity_bytes) / DISPLACED_PART - moving_bytes;
         let room_bytes = if evicts { growth_bytes.min(displaced_bytes_max) } else { growth_bytes };
         signed(bytes) <= room_bytes + signed(memory.ledger.working_bytes() / OVERDRAFT_PART)

@@ -57,7 +57,7 @@ pub struct CatchUp {
 pub(super) struct Course {
     pub load: Mutex<Option<Load>>,
     /// The largest size since the newest snapshot began, which a restart would reach again.
-    replay_bytes_max: AtomicU64,
+    replay_bytes_max: [AtomicU64; 2],
 }
 
 /// A snapshot that is being loaded.
@@ -141,12 +141,21 @@ impl CatchUp {
     }
 
     /// Whether `own`, whose replay would reach `replay_bytes_max`, needs a new snapshot for the node's restart to fit.
-    pub(crate) fn wants_snapshot(&self, own: &GroupState, replay_bytes_max: u64) -> bool {
-        own.room.course.replay_bytes_max.store(replay_bytes_max, Relaxed);
-        let (states, slack_bytes) = (self.states(), own.room.ledger.working_bytes() / 2);
-        let sum: u64 = states.iter().map(|state| state.room.course.replay_bytes_max.load(Relaxed)).sum();
-        replay_bytes_max.saturating_sub(own.keyspace.bytes()) * states.len() as u64 > slack_bytes
-            && sum > own.room.ledger.balance().capacity_bytes + slack_bytes
+    /// The sizes are those of `Keyspace::whole_and_fixed_bytes`.
+    pub(crate) fn wants_snapshot(&self, own: &GroupState, replay_bytes_max: [u64; 2]) -> bool {
+        own.room
+            .course
+            .replay_bytes_max
+            .iter()
+            .zip(replay_bytes_max)
+            .for_each(|(kept, bytes)| kept.store(bytes, Relaxed));
+        let (states, balance, sizes) = (self.states(), own.room.ledger.balance(), own.keyspace.whole_and_fixed_bytes());
+        let slack_bytes = balance.working_bytes / 2;
+        [balance.capacity_bytes_max(), balance.hot_capacity_bytes()].into_iter().enumerate().any(|(part, bytes_max)| {
+            let sum: u64 = states.iter().map(|state| state.room.course.replay_bytes_max[part].load(Relaxed)).sum();
+            replay_bytes_max[part].saturating_sub(sizes[part]) * states.len() as u64 > slack_bytes
+                && sum > bytes_max + slack_bytes
+        })
     }
 
     /// The memory that the rest of the snapshots which are being loaded will take.
@@ -176,8 +185,8 @@ impl CatchUp {
             return true;
         }
         let (used_bytes, stall_min) = self.look_behind(own);
-        let Balance { capacity_bytes, working_bytes, .. } = own.room.ledger.balance();
-        let bytes_max = capacity_bytes + working_bytes / 2;
+        let balance = own.room.ledger.balance();
+        let bytes_max = balance.expected_capacity_bytes() + balance.working_bytes / 2;
         // The estimate may be wrong, so it alone holds a load back only for a limited time.
         let stall_max = if used_bytes > bytes_max { Duration::MAX } else { OVERFULL_STALL_MAX };
         used_bytes + self.unloaded_bytes() > bytes_max && stall_min < stall_max

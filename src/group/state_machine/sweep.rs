@@ -42,6 +42,7 @@ pub(crate) struct Sweep {
     room_bytes: AtomicU64,
     /// Waiting for the sweep would not help now.
     is_stuck: AtomicBool,
+    is_interrupted: AtomicBool,
     /// For tests: every string spills at once. `_KVORUM_SPILL_ALL` asks for that in builds with debug assertions.
     spills_all: bool,
 }
@@ -51,8 +52,10 @@ impl Sweep {
     pub fn start(directory: Directory, settings: SweepSettings, ledger: Arc<Ledger>) -> io::Result<Arc<Self>> {
         let is_simulated = directory.is_simulated();
         let spills_all = is_simulated || (cfg!(debug_assertions) && std::env::var_os("_KVORUM_SPILL_ALL").is_some());
-        let (disk, (replicas, room_bytes, is_stuck)) = (SpillDisk::start(directory)?, Default::default());
-        let sweep = Arc::new(Self { disk, settings, ledger, replicas, room_bytes, is_stuck, spills_all });
+        let (disk, (replicas, room_bytes, is_stuck, is_interrupted)) =
+            (SpillDisk::start(directory)?, Default::default());
+        let sweep =
+            Arc::new(Self { disk, settings, ledger, replicas, room_bytes, is_stuck, is_interrupted, spills_all });
         let run = Sweeper::new(sweep.clone()).run();
         if is_simulated {
             task::spawn(run);
@@ -75,9 +78,20 @@ impl Sweep {
     /// Tells the ledger what is cold, and returns that.
     pub fn weigh(&self) -> ColdSize {
         let add = |sum: ColdSize, state: &Arc<GroupState>| sum.combine(state.keyspace.cold_size(), u64::wrapping_add);
-        let size @ ColdSize { bytes, spillable_bytes, .. } = self.states().iter().fold(ColdSize::default(), add);
-        self.ledger.note_spilled(Spilled { bytes, spillable_bytes, room_bytes: self.room_bytes.load(Relaxed) });
+        let size @ ColdSize { bytes, spillable_bytes, stub_bytes, .. } =
+            self.states().iter().fold(ColdSize::default(), add);
+        self.ledger.note_spilled(Spilled {
+            bytes,
+            spillable_bytes,
+            stub_bytes,
+            room_bytes: self.room_bytes.load(Relaxed),
+        });
         size
+    }
+
+    /// Whether the disk has only just lost room that the cold strings need, and may get it back.
+    pub fn is_interrupted(&self) -> bool {
+        self.is_interrupted.load(Relaxed)
     }
 
     /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the

@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+use crate::keyspace::Counters;
 use crate::keyspace::cold::hand::Hands;
 use crate::keyspace::cold::swap::Returns;
 use crate::keyspace::storage::{Bucket, Record};
 use crate::keyspace::store::Keyspace;
+use crate::slot::Slot;
 
 /// A stub saves too little of a shorter string, and one appended byte would have to fetch all of a longer one.
 pub(crate) const SPILLED_BYTES_MIN: usize = 512;
@@ -22,6 +24,10 @@ pub(crate) struct ColdSize {
     pub bytes: u64,
     /// What spilling all other strings would add to that.
     pub spillable_bytes: u64,
+    /// The strings that are cold or can spill, those of them that expire, and the memory that they keep as stubs.
+    pub string_count: u64,
+    pub volatile_count: u64,
+    pub stub_bytes: u64,
 }
 
 /// Of one database of a bucket.
@@ -38,8 +44,10 @@ pub(in crate::keyspace) struct ColdContext {
     /// The length of the shortest string that spills; 0 if none does.
     pub(super) bytes_min: AtomicUsize,
     does_any_replica_spill: AtomicBool,
+    /// See [`Keyspace::set_spares_strings`].
+    spares_strings: AtomicBool,
     /// The fields of a [`ColdSize`], of owned and other buckets alike.
-    totals: [AtomicU64; 3],
+    totals: [AtomicU64; 6],
     /// The hash of the string that has last received a part of a snapshot, with bit 32 set.
     pub growing: AtomicU64,
     pub(super) hands: Mutex<Hands>,
@@ -48,19 +56,36 @@ pub(in crate::keyspace) struct ColdContext {
 
 impl ColdSize {
     pub(super) fn of(record: &Record, bytes_min: usize) -> Self {
-        match record.place() {
-            Some(_) => Self { keys: 1, bytes: record.saved_bytes(), spillable_bytes: 0 },
-            None if record.can_spill(bytes_min) => Self { keys: 0, bytes: 0, spillable_bytes: record.saved_bytes() },
-            None => Self::default(),
+        let is_cold = record.place().is_some();
+        if !is_cold && !record.can_spill(bytes_min) {
+            return Self::default();
+        }
+        let saved_bytes = record.saved_bytes();
+        Self {
+            keys: is_cold.into(),
+            bytes: if is_cold { saved_bytes } else { 0 },
+            spillable_bytes: if is_cold { 0 } else { saved_bytes },
+            string_count: 1,
+            volatile_count: record.expire_at().is_some().into(),
+            stub_bytes: record.memory_bytes() as u64 - saved_bytes,
         }
     }
 
     pub fn combine(self, other: Self, operator: fn(u64, u64) -> u64) -> Self {
-        Self {
-            keys: operator(self.keys, other.keys),
-            bytes: operator(self.bytes, other.bytes),
-            spillable_bytes: operator(self.spillable_bytes, other.spillable_bytes),
-        }
+        Self::from_fields(std::array::from_fn(|index| operator(self.fields()[index], other.fields()[index])))
+    }
+
+    /// The part of the data that need not be in memory.
+    pub fn movable_bytes(self) -> u64 {
+        self.bytes + self.spillable_bytes
+    }
+
+    fn fields(self) -> [u64; 6] {
+        [self.keys, self.bytes, self.spillable_bytes, self.string_count, self.volatile_count, self.stub_bytes]
+    }
+
+    fn from_fields([keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes]: [u64; 6]) -> Self {
+        Self { keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes }
     }
 }
 
@@ -74,14 +99,18 @@ impl ColdContext {
         ColdSize::of(record, self.bytes_min.load(Relaxed))
     }
 
+    #[inline]
+    pub fn is_spared(&self, record: &Record) -> bool {
+        self.spares_strings.load(Relaxed) && self.size_of(record).string_count > 0
+    }
+
     /// § Such a string must not spill: the snapshot's next part would have to read it back, on a worker.
     pub(super) fn is_growing(&self, record: &Record) -> bool {
         self.growing.load(Relaxed) == 1 << 32 | u64::from(record.hash)
     }
 
     pub(super) fn total(&self) -> ColdSize {
-        let [keys, bytes, spillable_bytes] = self.totals.each_ref().map(|total| total.load(Relaxed));
-        ColdSize { keys, bytes, spillable_bytes }
+        ColdSize::from_fields(self.totals.each_ref().map(|total| total.load(Relaxed)))
     }
 
     /// Brings the totals up to date with a bucket.
@@ -89,7 +118,7 @@ impl ColdContext {
     pub fn report(&self, sizes: &mut BucketSizes) {
         if sizes.now != sizes.reported {
             let change = sizes.now.combine(std::mem::replace(&mut sizes.reported, sizes.now), u64::wrapping_sub);
-            for (total, change) in self.totals.iter().zip([change.keys, change.bytes, change.spillable_bytes]) {
+            for (total, change) in self.totals.iter().zip(change.fields()).filter(|(_, change)| *change != 0) {
                 total.fetch_add(change, Relaxed);
             }
         }
@@ -121,6 +150,41 @@ impl Keyspace {
 
     pub(crate) fn cold_size(&self) -> ColdSize {
         self.context.cold.total()
+    }
+
+    /// The size of the data, and of the part that cannot spill. Each has its own bound.
+    pub(crate) fn whole_and_fixed_bytes(&self) -> [u64; 2] {
+        [self.bytes(), self.bytes().saturating_sub(self.cold_size().movable_bytes())]
+    }
+
+    /// See [`ColdSize::movable_bytes`].
+    pub(crate) fn movable_bytes_of(&self, slot: Slot) -> u64 {
+        let of_bucket = |outer: &Bucket| outer.databases().map(|one| one.cold_size().movable_bytes()).sum::<u64>();
+        slot.key_slots().map(|key_slot| self.read(key_slot, of_bucket)).sum()
+    }
+
+    /// While this is set, no string that is cold or can spill is picked for eviction.
+    pub(crate) fn set_spares_strings(&self, spares: bool) {
+        self.context.cold.spares_strings.store(spares && self.context.cold.spills(), Relaxed);
+    }
+
+    /// The counters of the keys that are not spared.
+    pub(crate) fn unspared_counters(&self) -> Counters {
+        let all = self.counters();
+        if !self.context.cold.spares_strings.load(Relaxed) {
+            return all;
+        }
+        // The strings include those of moving slots, and must not hide the last other key.
+        let (strings, moving_bytes) = (self.cold_size(), self.moving_bytes());
+        let others = |count: u64, spared| count.saturating_sub(spared).max(count.min(moving_bytes).min(1));
+        Counters {
+            keys: others(all.keys, strings.string_count),
+            keys_with_ttl: others(all.keys_with_ttl, strings.volatile_count),
+            bytes: (all.bytes + moving_bytes)
+                .saturating_sub(strings.movable_bytes() + strings.stub_bytes)
+                .min(all.bytes),
+            ..all
+        }
     }
 }
 

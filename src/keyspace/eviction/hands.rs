@@ -139,7 +139,9 @@ impl Hand {
                     (previous, sampling.budget) = (address, sampling.budget.saturating_sub(1));
                     let Some(score) = sampling.judge.score(record, next_expiry) else { continue };
                     has_evictable = true;
-                    if !sampling.is_excluded.is_some_and(|is_excluded| is_excluded(address)) {
+                    if !bucket.context.cold.is_spared(record)
+                        && !sampling.is_excluded.is_some_and(|is_excluded| is_excluded(address))
+                    {
                         sampling.found.push(Candidate { address, mark: record.mark.bits(), score });
                     }
                 }

@@ -60,7 +60,7 @@ impl Picker {
         if self.pool_policy.replace(policy) != Some(policy) {
             self.pool.clear();
         }
-        let counters = keyspace.counters();
+        let counters = keyspace.unspared_counters();
         let mean_bytes = (counters.bytes / counters.keys.max(1)).max(1);
         let (mut victims, mut missing, mut key_bytes) = (Vec::new(), bytes, 0);
         let mut budget = if policy.evictable_keys(&counters) > 0 { BUDGET } else { 0 };
@@ -103,7 +103,7 @@ impl Picker {
             Ranking::Random | Ranking::Lfu => Ranking::Lru,
             Ranking::Lru | Ranking::Ttl | Ranking::Weighted => policy.ranking,
         };
-        if policy.evictable_keys(&keyspace.counters()) == 0 {
+        if policy.evictable_keys(&keyspace.unspared_counters()) == 0 {
             return None;
         }
         self.pool.clear();
@@ -120,7 +120,7 @@ impl Picker {
         let salt = self.hands.laps.wrapping_mul(0x85EB_CA6B);
         let judge = Judge { policy, ages: keyspace.context.marks.ages(clock), clock, salt };
         let is_picked = |address| self.picked.contains(&address);
-        let are_many = self.picked.len() as u64 * EXCLUDED_PART > policy.evictable_keys(&keyspace.counters());
+        let are_many = self.picked.len() as u64 * EXCLUDED_PART > policy.evictable_keys(&keyspace.unspared_counters());
         let is_excluded = are_many.then_some::<&dyn Fn(u64) -> bool>(&is_picked);
         let mut sampling = Sampling { keyspace, judge, is_excluded, budget, found: &mut self.pool };
         self.hands.sample(&mut sampling, count);
@@ -157,7 +157,9 @@ fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy) -> Optio
     keyspace.read(address.key_slot, |bucket| {
         let mut records = bucket.records_at(address).iter();
         let record = records.find(|record| {
-            record.mark.bits() == candidate.mark && (!policy.is_volatile || record.expire_at().is_some())
+            record.mark.bits() == candidate.mark
+                && !keyspace.context.cold.is_spared(record)
+                && (!policy.is_volatile || record.expire_at().is_some())
         })?;
         let count = access::count(candidate.mark) as u8;
         Some(Victim { address, key: record.shared_key(), bytes: record.memory_bytes() as u64, count })

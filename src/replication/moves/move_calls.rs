@@ -126,16 +126,18 @@ impl Moves {
         if slot.index() >= SLOT_COUNT {
             return Err(Refusal::ForNow(format!("there is no slot {slot}")));
         }
-        let (page, coming_bytes) = match step {
+        let (page, coming_bytes, movable_bytes) = match step {
             MoveOp::Begin { .. } => {
                 // It drops what an earlier attempt has staged.
                 let (_, staged_bytes) = group.keyspace().slot_size(slot);
-                (&[][..], page.try_into().map_or(0, u64::from_le_bytes).saturating_sub(staged_bytes))
+                let figure = |index: usize| page.as_chunks().0.get(index).copied().map_or(0, u64::from_le_bytes);
+                (&[][..], figure(0).saturating_sub(staged_bytes), figure(1))
             }
-            MoveOp::Stage { .. } => (page, page.len() as u64),
-            MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => (page, 0),
+            // What cannot spill was found to fit at the beginning.
+            MoveOp::Stage { .. } => (page, page.len() as u64, page.len() as u64),
+            MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => (page, 0, 0),
         };
-        if coming_bytes > 0 && !group.can_take_in(coming_bytes) {
+        if coming_bytes > 0 && !group.can_take_in(coming_bytes, movable_bytes) {
             return Err(Refusal::ForGood("its nodes have no memory for the slot".to_owned()));
         }
         if matches!(step, MoveOp::Stage { .. }) {

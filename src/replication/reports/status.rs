@@ -70,7 +70,7 @@ impl Reports {
     /// This node's data, and the lower of its two bounds.
     pub(in crate::replication) fn own_memory(&self) -> NodeMemory {
         let (memory, ledger) = (self.replicas.memory(), self.replicas.ledger());
-        let capacity_bytes = ledger.is_limited().then(|| ledger.balance().capacity_bytes_max());
+        let capacity_bytes = ledger.is_limited().then(|| ledger.balance().expected_capacity_bytes());
         let bounds = capacity_bytes.into_iter().chain((memory.max_bytes > 0).then_some(memory.max_bytes));
         NodeMemory { max_bytes: bounds.min().unwrap_or(0), ..memory }
     }

@@ -22,7 +22,7 @@ impl MemoryFigures {
         Self {
             limit_bytes: if_limited(balance.limit_bytes),
             charge_bytes: balance.charge_bytes,
-            capacity_bytes: if_limited(balance.capacity_bytes),
+            capacity_bytes: if_limited(balance.expected_capacity_bytes()),
             free_bytes: if_limited(balance.free_bytes.max(0).unsigned_abs()),
             overhead_bytes: balance.overhead_bytes,
             part_bytes: balance.part_bytes,

@@ -5,6 +5,8 @@ use std::ops::Range;
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::flags::{AT_EASE, PLAIN};
 use crate::harness::launch::check_refused;
+use crate::harness::membership::operate;
+use crate::harness::moves::place;
 use crate::harness::queries::{call, wait_for_info, wait_for_page};
 use crate::harness::requests::{check, connect, say};
 use crate::harness::shim::{DirectFault, Shim};
@@ -106,6 +108,42 @@ fn a_cache_evicts_at_half_of_spill_max_and_its_files_stay_within_it() {
     check_within_limit(node);
 }
 
+/// Pushes 1 MB to a list. False if that is refused.
+fn push(node: &Node, list: &str) -> bool {
+    !call(node, &[&["RPUSH", list][..], &[value_of(0).as_str(); 10]].concat()).starts_with("OOM")
+}
+
+#[test]
+fn a_cache_evicts_no_cold_strings_for_data_that_cannot_spill() {
+    let mut cluster = prepare("4gb", &["--storage", "memory", "--groups", "2", "--maxmemory-policy", "volatile-lru"]);
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..2000), None);
+    (0..2000).for_each(|key| assert_eq!(call(node, &["EXPIRE", &key.to_string(), "9999"]), "1"));
+    wait_for_page(node, "/metrics", "kvorum_memory_nearly_full 0");
+    assert!(figure(node, "memory_capacity") > 1 << 30);
+    let refused = (0..100).find(|list| !push(node, &format!("list{list}"))).expect("the memory fills up");
+    assert!(refused > 30, "{refused}");
+    wait_for_page(node, "/metrics", "kvorum_memory_nearly_full 1");
+    assert_eq!(call(node, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]), "OK");
+    eventually(WAIT, || node.log(), || push(node, "list"));
+    assert!((100..200).all(|list| push(node, &format!("list{list}"))));
+    check_values(node, 0..2000);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_slot_moves_although_it_is_larger_than_the_memory() {
+    let mut cluster = prepare("2gb", &["--storage", "memory", "--groups", "2", "--maxmemory-policy", "allkeys-lru"]);
+    let node = start(&mut cluster);
+    (0..1500).for_each(|key| assert_eq!(call(node, &["SET", &format!("{{a}}{key}"), &value_of(key)]), "OK"));
+    let ((slot, group), node) = (place(&cluster, 0, "{a}").unwrap(), &cluster.nodes[0]);
+    let other = if group == "1" { "2" } else { "1" };
+    operate(node, &["move-slots", "--slots", &slot, "--to", other]).unwrap();
+    eventually(WAIT, || node.log(), || place(&cluster, 0, "{a}").is_some_and(|(_, now)| now == other));
+    (0..1500).for_each(|key| assert!(call(node, &["GET", &format!("{{a}}{key}")]) == value_of(key)));
+    check_within_limit(&mut cluster.nodes[0]);
+}
+
 #[test]
 fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
     let mut cluster = prepare("1gb", &["--log-bytes-max", "160mb"]);
@@ -132,7 +170,7 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
 
 #[test]
 fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
-    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
     let Some(shim) = Shim::build(cluster.directory(), "shim") else { return println!("SKIPPED: no C compiler") };
     shim.load_into(&mut cluster.nodes[0]);
     let node = start(&mut cluster);
@@ -146,6 +184,12 @@ fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
     eventually(WAIT, || node.log(), || store(node, refused..2000).is_none());
     check_values(node, 0..2000);
     check_within_limit(node);
+    // A damaged disk does not get better.
+    shim.set_direct_fault(DirectFault::Failing);
+    let mut connection = connect(node);
+    (2000..2300).find(|key| connection.call(&["SET", &key.to_string(), &value_of(0)]).is_err());
+    assert_eq!(node.wait(LIMIT), Some(1));
+    assert!(node.log().contains("is faulty"), "{}", node.log_tail());
 }
 
 #[test]

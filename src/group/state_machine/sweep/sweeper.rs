@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use rustix::io::Errno;
 use tokio::time::Instant;
 
 use super::{Sweep, SweepSettings, bytes_of};
@@ -25,6 +26,10 @@ const SLOW_INTERVAL: Duration = Duration::from_millis(100);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// One group's long entry must not hold up the others' sweep.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
+/// A disk that lacks room for longer than this is taken to stay so.
+const INTERRUPTION_MAX: Duration = Duration::from_secs(60);
+/// After this many failures in a row, a damaged disk stops the node.
+const DAMAGE_COUNT_MAX: u32 = 5;
 const STUCK_MIN: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -34,6 +39,9 @@ pub(super) struct Sweeper {
     measured: Option<Instant>,
     /// When the last write failed, unless one has succeeded since.
     failed: Option<Instant>,
+    damage_count: u32,
+    /// Since when much more is cold than the disk has room for.
+    overfull_since: Option<Instant>,
     warned: Option<Instant>,
     /// When it last spilled something, or had no need to.
     progressed: Instant,
@@ -52,6 +60,8 @@ impl Sweeper {
             writer,
             measured: None,
             failed: None,
+            damage_count: 0,
+            overfull_since: None,
             warned: None,
             progressed: Instant::now(),
             compacting: Vec::new(),
@@ -116,7 +126,15 @@ impl Sweeper {
         let kept_bytes = log_bytes_max.map_or(0, |bytes| bytes.saturating_mul(2).saturating_add(snapshot_bytes));
         self.writer.measure(Allowance { free_bytes_min, kept_bytes });
         // § A full disk or a failed write lowers the capacity.
-        self.sweep.room_bytes.store(if self.failed.is_some() { 0 } else { self.writer.room_bytes() }, Relaxed);
+        let room_bytes = if self.failed.is_some() { 0 } else { self.writer.room_bytes() };
+        let is_overfull = self.sweep.weigh().bytes > room_bytes + self.sweep.ledger.working_bytes();
+        self.overfull_since = is_overfull.then(|| self.overfull_since.unwrap_or_else(Instant::now));
+        let is_new = self.overfull_since.is_some_and(|since| since.elapsed() < INTERRUPTION_MAX);
+        // § The interruption covers the whole time of the lower room.
+        self.sweep.is_interrupted.fetch_or(is_new, Relaxed);
+        self.sweep.room_bytes.store(room_bytes, Relaxed);
+        self.sweep.weigh();
+        self.sweep.is_interrupted.store(is_new, Relaxed);
         if self.compacting.is_empty() && self.writer.choose_sparse() {
             self.compacting = states.iter().map(Arc::downgrade).collect();
         }
@@ -180,6 +198,7 @@ impl Sweeper {
         for _ in (0..2).filter(|_| !values.is_empty()) {
             match self.writer.append(values) {
                 Ok(places) => {
+                    self.damage_count = 0;
                     if self.failed.take().is_some() {
                         tracing::info!(%directory, "the spill disk takes values again");
                     }
@@ -189,6 +208,13 @@ impl Sweeper {
             }
             disk.figures.write_error_count.fetch_add(1, Relaxed);
         }
+        // § The node's lower capacity would bind its peers too, which do better without it.
+        if let Some(error) = failure.as_ref().filter(|error| is_damaged(error)) {
+            self.damage_count += 1;
+            if self.damage_count == DAMAGE_COUNT_MAX {
+                disk.stop(&format_args!("writes keep failing: {error}"));
+            }
+        }
         if let Some(error) = failure
             && self.failed.replace(Instant::now()).is_none()
         {
@@ -196,6 +222,10 @@ impl Sweeper {
         }
         Vec::new()
     }
+}
+
+fn is_damaged(error: &std::io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::ROFS))
 }
 
 /// How much should spill: the data beyond the capacity, or what restores the working room if that is more. Gaps count
