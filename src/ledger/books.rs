@@ -15,8 +15,10 @@ use crate::platform::MemoryGauge;
 pub(crate) const ASKED_BYTES_MIN: u64 = 64 << 10;
 /// How long a measurement holds, and so how often to look again while waiting for room.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the gaps and buffers of a transfer may outlast it.
-const TRANSFER_AFTERMATH: Duration = Duration::from_secs(2);
+/// How long the gaps and buffers of a transfer may outlast it, and the pages of data that is flushed.
+const AFTERMATH: Duration = Duration::from_secs(2);
+/// The loss of this part of the data counts as a flush, if it exceeds the working room.
+const FLUSHED_PART: u64 = 4;
 /// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
@@ -83,7 +85,9 @@ struct Books {
     wanted_bytes: u64,
     connection_count: u64,
     lasting: Lasting,
-    transfer_ended: Option<Instant>,
+    aftermath_began: Option<Instant>,
+    /// The data's largest size since the last flush.
+    data_bytes_max: u64,
 }
 
 impl Default for Ledger {
@@ -134,6 +138,11 @@ impl Ledger {
         books.unmeasured_bytes = books.unmeasured_bytes.saturating_add(grown_bytes);
         books.grown_bytes = books.grown_bytes.saturating_add(grown_bytes);
         (books.data_bytes, books.shared_bytes) = (data_bytes, shared_bytes);
+        // § A pass over no keys can end before their pages have gone back. Those would leave an empty node no capacity.
+        books.data_bytes_max = books.data_bytes_max.max(data_bytes);
+        if books.data_bytes_max - data_bytes > (books.data_bytes_max / FLUSHED_PART).max(self.working_bytes()) {
+            (books.data_bytes_max, books.aftermath_began) = (data_bytes, Some(Instant::now()));
+        }
     }
 
     pub fn note_spilled(&self, spilled: Spilled) {
@@ -144,7 +153,7 @@ impl Ledger {
     pub fn note_pass(&self, freed_bytes: u64) {
         let mut books = self.books.lock();
         // § A pass cannot move what an image shares, so its failure says nothing about the time after the image.
-        let is_aftermath = books.transfer_ended.is_some_and(|ended| ended.elapsed() < TRANSFER_AFTERMATH);
+        let is_aftermath = books.aftermath_began.is_some_and(|began| began.elapsed() < AFTERMATH);
         if !is_aftermath && books.part_bytes[Part::Transfers as usize] == 0 {
             (books.hollow_bytes, books.grown_bytes) = (0, u64::MAX);
             books.measure();
@@ -164,7 +173,7 @@ impl Ledger {
     }
 
     pub(super) fn note_transfer_end(&self) {
-        self.books.lock().transfer_ended = Some(Instant::now());
+        self.books.lock().aftermath_began = Some(Instant::now());
     }
 
     pub(super) fn try_book(&self, part: Part, before: Held, after: Held, room: fn(&Balance) -> i64) -> bool {
@@ -340,6 +349,19 @@ mod tests {
         assert!(second.try_resize(100 * MB));
         assert!(!second.try_resize(108 * MB) && second.try_resize_for_freeing(108 * MB));
         assert!(!Grant::new(&ledger, Part::Clients).try_resize_for_freeing(MB));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pages_of_flushed_keys_lower_the_capacity_only_if_they_stay() {
+        let ledger = nearly_full();
+        let before = ledger.measure().capacity_bytes;
+        ledger.books.lock().charge_bytes = Some(900 * MB);
+        ledger.note_size(0, 0);
+        ledger.note_pass(0);
+        assert_eq!(ledger.measure().capacity_bytes, before);
+        tokio::time::advance(AFTERMATH).await;
+        ledger.note_pass(0);
+        assert!(ledger.measure().capacity_bytes < 100 * MB);
     }
 
     #[test]
