@@ -26,6 +26,8 @@ MEMORY_LIMIT = 215 * MB
 MAXMEMORY = 100 * MB
 # Protects the machine from a node that ignores its limit.
 MEMORY_CAP = 3 << 30
+# Spilling leaves room on the disk for two logs of this size.
+SPILLING_LOG = "8gb"
 SPILLING = ["--spill-max", "4gb"]
 BULK = 1000
 # Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
@@ -152,7 +154,8 @@ class Sweep:
             return
         maxmemory = [] if family.spills else ["--maxmemory", str(MAXMEMORY)]
         flags = ["--cluster-enabled", "no", *(maxmemory or SPILLING), "--appendfsync", "everysec"]
-        flags += ["--threads", "2", "--log-bytes-max", "64gb" if is_pipelined else "32mb"]
+        long_log = SPILLING_LOG if family.spills else "64gb"
+        flags += ["--threads", "2", "--log-bytes-max", long_log if is_pipelined else "32mb"]
         flags += ["--memory-limit", str(MEMORY_LIMIT)]
         label = f"{name} | {'yes' if is_pipelined else 'no'}"
         with launcher() as launch:

@@ -27,7 +27,7 @@ SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 SETTLING_SECONDS = 1.5
 END = b"end of the load"
-FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "64gb"]
+FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "8gb"]
 BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
 
 
