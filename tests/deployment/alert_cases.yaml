@@ -145,19 +145,19 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'kvorum_spill_stopped{job="kvorum-good"}', values: 0x90}
-      - {series: 'kvorum_spill_stopped{job="kvorum-bad"}', values: 1x90}
+      - {series: 'kvorum_search_suspended{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_search_suspended{job="kvorum-bad"}', values: 1x90}
     promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="KvorumSpillingStopped",alertstate="firing"})
+      - expr: count by (job) (ALERTS{alertname="KvorumIndexSuspended",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
 
   - interval: 1m
     input_series:
-      - {series: 'kvorum_search_suspended{job="kvorum-good"}', values: 0x90}
-      - {series: 'kvorum_search_suspended{job="kvorum-bad"}', values: 1x90}
+      - {series: 'kvorum_spill_stopped{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_spill_stopped{job="kvorum-bad"}', values: 1x90}
     promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="KvorumIndexSuspended",alertstate="firing"})
+      - expr: count by (job) (ALERTS{alertname="KvorumSpillingStopped",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
 
