@@ -87,10 +87,8 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             }
             (Some(_), Some(Pace::Gentle)) | (_, None) => (),
         }
-        if is_slow_tick
-            && !is_short
-            && let Some(mut pages) = huge_pages.take()
-        {
+        let spare_bytes = (ledger.balance().free_bytes.max(0).unsigned_abs()).saturating_sub(ledger.working_bytes());
+        if let Some(mut pages) = huge_pages.take_if(|pages| !pages.allow(spare_bytes) || (is_slow_tick && !is_short)) {
             let sweep = move || {
                 pages.sweep(reading.resident_bytes, SWEEP_TIME_MAX);
                 pages

@@ -4,6 +4,10 @@
 //! one touched byte makes 2 MiB resident, and its background thread refills ranges that the allocator has given back.
 //! So the process turns transparent huge pages off, and asks for a huge page wherever an aligned 2 MiB range is
 //! resident anyway.
+//!
+//! § When the allocator returns a part of a huge page, the resident size falls, but the cgroup stays charged for all of
+//! it. The kernel splits such pages only at the limit, and sometimes kills the process first. So a node keeps no more
+//! huge pages than it has memory to spare, and splits the others itself.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -18,8 +22,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 const UNUSED_BYTES_MAX: usize = HUGE_PAGE_BYTES / 64;
 /// The allocator reserves far more at a time. Smaller mappings are thread stacks and the like.
 const MAPPING_BYTES_MIN: usize = 128 << 20;
-/// Where single ranges cannot be asked for, a process of this size leaves the choice to the kernel.
-const KERNEL_CHOOSES_BYTES_MIN: u64 = 512 << 20;
+
 /// The resident size is steady if it has changed by less than this part since the last call.
 const STEADY_PART: u64 = 32;
 
@@ -37,6 +40,7 @@ pub struct HugePages {
     next: usize,
     /// Ranges that are huge pages, as far as is known.
     collapsed: BTreeSet<usize>,
+    count_max: usize,
     /// The resident size at which the last sweep began.
     swept_bytes: u64,
     /// The resident size at the last call.
@@ -54,15 +58,25 @@ impl HugePages {
             can_collapse: true,
             next: 0,
             collapsed: BTreeSet::new(),
+            count_max: usize::MAX,
             swept_bytes: 0,
             seen_bytes: 0,
         })
     }
 
+    /// Allows this many bytes of huge pages. False if there are more, which the next sweep splits.
+    pub(crate) fn allow(&mut self, bytes: u64) -> bool {
+        self.count_max = (bytes / HUGE_PAGE_BYTES as u64) as usize;
+        self.collapsed.len() <= self.count_max
+    }
+
     /// Sweeps for about `time_max`, unless the resident size is what it was at the last sweep. Blocks.
     pub fn sweep(&mut self, resident_bytes: u64, time_max: Duration) {
-        if !self.can_collapse {
-            return kernel::set_huge_pages_disabled(resident_bytes < KERNEL_CHOOSES_BYTES_MIN);
+        while self.collapsed.len() > self.count_max {
+            self.collapsed.pop_last().into_iter().for_each(split);
+        }
+        if !self.can_collapse || self.count_max == 0 {
+            return;
         }
         // A range that is first touched or given back during a request can become a huge page too. The allocator does
         // not know that its free part is resident, and so never returns it.
@@ -90,10 +104,12 @@ impl HugePages {
 
     fn visit(&mut self, range: Range<usize>) {
         let resident_bytes = kernel::resident_bytes(range.clone()).unwrap_or(0);
-        if resident_bytes < HUGE_PAGE_BYTES {
-            self.collapsed.remove(&range.start);
+        if resident_bytes < HUGE_PAGE_BYTES && self.collapsed.remove(&range.start) {
+            split(range.start);
         }
-        if resident_bytes < HUGE_PAGE_BYTES - UNUSED_BYTES_MAX || self.collapsed.contains(&range.start) {
+        // The margin keeps a changing allowance from splitting the same pages again and again.
+        let has_room = self.collapsed.len() < self.count_max / 8 * 7;
+        if resident_bytes < HUGE_PAGE_BYTES - UNUSED_BYTES_MAX || self.collapsed.contains(&range.start) || !has_room {
             return;
         }
         // The flag also forbids the explicit request.
@@ -109,6 +125,13 @@ impl HugePages {
             // No huge page is free at the moment.
             Err(_) => (),
         }
+    }
+}
+
+/// The kernel splits a huge page that the advice covers in part. Either half may have been given back.
+fn split(start: usize) {
+    for half in [start, start + HUGE_PAGE_BYTES / 2] {
+        kernel::deactivate(half..half + HUGE_PAGE_BYTES / 2);
     }
 }
 

@@ -62,6 +62,7 @@ pub(super) mod kernel {
     use std::ops::Range;
 
     const PR_SET_THP_DISABLE: c_int = 41;
+    const MADV_COLD: c_int = 20;
     const MADV_COLLAPSE: c_int = 25;
 
     unsafe extern "C" {
@@ -92,6 +93,12 @@ pub(super) mod kernel {
         check(unsafe { madvise(std::ptr::without_provenance_mut(range.start), range.len(), MADV_COLLAPSE) })
     }
 
+    /// Marks the pages of a range as not recently used.
+    pub fn deactivate(range: Range<usize>) {
+        // SAFETY: this advice keeps the range's addresses and contents, and ignores what is unmapped.
+        unsafe { madvise(std::ptr::without_provenance_mut(range.start), range.len(), MADV_COLD) };
+    }
+
     fn check(result: c_int) -> io::Result<()> {
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
@@ -103,6 +110,8 @@ pub(super) mod kernel {
     use std::ops::Range;
 
     pub fn set_huge_pages_disabled(_: bool) {}
+
+    pub fn deactivate(_: Range<usize>) {}
 
     pub fn resident_bytes(_: Range<usize>) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())

@@ -3,14 +3,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually};
+use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually, holds_within};
 
 const MB: u64 = 1 << 20;
 const WAIT: Duration = Duration::from_secs(90);
 
-/// A figure of /proc/PID/status, in bytes.
 fn status_bytes(node: &Node, name: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the node runs");
+    proc_bytes(node, "status", name)
+}
+
+/// A figure of a file in /proc/PID, in bytes.
+fn proc_bytes(node: &Node, file: &str, name: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/{file}", node.pid())).expect("the node runs");
     let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("the kernel reports it");
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
 }
@@ -48,6 +52,22 @@ fn fill(connection: &mut Connection, numbers: Range<usize>, bytes: usize) {
 fn an_empty_node_with_three_groups_is_small() {
     let cluster = Cluster::start(3, &["--threads", "2"]);
     cluster.nodes.iter().for_each(|node| wait_until_below(node, 20 * MB));
+}
+
+/// A cgroup stays charged for the returned parts of a huge page, which the node would take for free memory.
+#[test]
+fn a_node_splits_its_huge_pages_as_it_fills() {
+    let cluster = Cluster::start(1, &["--storage", "memory", "--memory-limit", "256mb"]);
+    let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    let huge_bytes = || proc_bytes(node, "smaps_rollup", "AnonHugePages:");
+    fill(&mut connection, 0..60_000, 1000);
+    if !holds_within(Duration::from_secs(10), || huge_bytes() >= 24 * MB) {
+        return println!("this system gives no huge pages");
+    }
+    let mut is_stored =
+        |number| connection.call(&["SET", &format!("large:{number}"), &value(number, 60_000)]).unwrap().text() == "OK";
+    assert!(!(0..5000).all(&mut is_stored));
+    eventually(WAIT, || format!("{} bytes are huge pages", huge_bytes()), || huge_bytes() <= 16 * MB);
 }
 
 #[test]
