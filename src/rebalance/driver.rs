@@ -116,7 +116,7 @@ pub async fn drive(replication: Arc<Replication>) {
             busy |= !done;
             let topology = replication.replicas.topology();
             let stays = |heir: &Heir| topology.draining(heir.node).is_none();
-            if replication.replicas.space().is_short() {
+            if replication.replicas.space().is_short() || replication.replicas.accounts().stands_aside() {
                 hand_over(&replication, &group, stays).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY {
                 let turn = turn_of(&topology, replication.replicas.node(), Timestamp::wall_now());

@@ -153,7 +153,7 @@ impl MemoryAccounts {
     /// This node's answer to the leader of these groups.
     pub(crate) fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
         // § A stalled replica leaves no memory free, so the other replicas would stop their groups' writes for good.
-        let applications = if self.catch_up.is_stalled() { &[] } else { applications };
+        let applications = if self.catch_up.is_stalled() || self.stands_aside() { &[] } else { applications };
         let (mut books, mut groups) = (self.books.lock(), Vec::new());
         for (group, application) in applications {
             if books.accounts.get(group).is_some_and(|(account, _)| account.keeps_up_with(application.applied_index)) {
@@ -181,6 +181,10 @@ impl MemoryAccounts {
         let moving_bytes = books.moving_bytes();
         if let Some(sweep) = self.sweep.get() {
             sweep.weigh();
+            let stands_aside = sweep.is_overfull() && books.is_dispensable();
+            if !sweep.stands_aside.swap(stands_aside, Relaxed) && stands_aside {
+                tracing::warn!("until its spill disk has room again, this node leads no group and may fall behind");
+            }
         }
         // § The room that is kept for backfills holds writes off, but in the ledger it would hide the overhead.
         self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
@@ -297,13 +301,19 @@ impl MemoryAccounts {
             || self.policy().is_some_and(|policy| policy.ranking == Ranking::Weighted)
     }
 
+    /// See [`Sweep::stands_aside`].
+    pub(crate) fn stands_aside(&self) -> bool {
+        self.sweep.get().is_some_and(|sweep| sweep.stands_aside.load(Relaxed))
+    }
+
     fn does_any_node_spill(&self) -> bool {
         self.sweep.get().is_some() || self.does_any_peer_spill.load(Relaxed)
     }
 
-    /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node spills.
+    /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node
+    /// spills, and its disk is not overfull.
     pub(crate) fn spill_room_bytes(&self) -> Option<u64> {
-        let balance = self.sweep.get().map(|_| self.ledger.balance())?;
+        let balance = self.sweep.get().filter(|sweep| !sweep.is_overfull()).map(|_| self.ledger.balance())?;
         let bytes_max = Some(self.maxmemory_bytes()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
     }
@@ -316,7 +326,10 @@ impl MemoryAccounts {
             let balance = self.ledger.balance();
             balance.cold_capacity_bytes > 0
                 && balance.spilled.has_few_stubs(balance.hot_capacity_bytes())
-                && books.peers.iter().all(|(peer, (_, node, _))| node.limit_bytes == 0 || has_disk(peer))
+                && books
+                    .peers
+                    .iter()
+                    .all(|(peer, (_, node, _))| node.limit_bytes == 0 || node.groups.is_empty() || has_disk(peer))
         }
     }
 
@@ -420,7 +433,7 @@ impl MemoryAccounts {
     pub fn report(&self) -> Report {
         let mut books = self.books.lock();
         let mut node = books.nodes(self).swap_remove(0);
-        node.groups.retain(|held| !books.accounts[&held.group].0.is_replaying.load(Relaxed));
+        node.groups.retain(|held| !self.stands_aside() && !books.accounts[&held.group].0.is_replaying.load(Relaxed));
         Report { node, tick: books.tick }
     }
 
@@ -474,6 +487,16 @@ impl Account {
 }
 
 impl Books {
+    /// Whether most voters of each group are peers that can spill.
+    fn is_dispensable(&self) -> bool {
+        let can_spill = |node| self.peers.get(&node).is_some() && self.spill_rooms.get(&node).is_some();
+        self.accounts.values().all(|(account, _)| {
+            let stored = account.state.applied().membership;
+            let voters = || stored.voter_ids().filter_map(|voter| stored.membership().get_node(&voter));
+            2 * voters().filter(|voter| can_spill(voter.node)).count() > voters().count()
+        })
+    }
+
     fn moving_bytes(&self) -> u64 {
         self.accounts.values().map(|(account, _)| account.moving_bytes()).sum()
     }

@@ -43,6 +43,11 @@ pub(crate) struct Sweep {
     /// Waiting for the sweep would not help now.
     is_stuck: AtomicBool,
     is_interrupted: AtomicBool,
+    /// Much more is cold than the disk has room for, or was when the node began to stand aside.
+    is_overfull: AtomicBool,
+    /// § The disk is overfull and each group has a majority without this node. The node then leads nothing and limits
+    /// nobody, and falls behind when its memory is full. Otherwise every replica would have to shrink with it.
+    pub stands_aside: AtomicBool,
     /// For tests: every string spills at once. `_KVORUM_SPILL_ALL` asks for that in builds with debug assertions.
     spills_all: bool,
 }
@@ -52,10 +57,20 @@ impl Sweep {
     pub fn start(directory: Directory, settings: SweepSettings, ledger: Arc<Ledger>) -> io::Result<Arc<Self>> {
         let is_simulated = directory.is_simulated();
         let spills_all = is_simulated || (cfg!(debug_assertions) && std::env::var_os("_KVORUM_SPILL_ALL").is_some());
-        let (disk, (replicas, room_bytes, is_stuck, is_interrupted)) =
+        let (disk, (replicas, room_bytes, is_stuck, is_interrupted, is_overfull, stands_aside)) =
             (SpillDisk::start(directory)?, Default::default());
-        let sweep =
-            Arc::new(Self { disk, settings, ledger, replicas, room_bytes, is_stuck, is_interrupted, spills_all });
+        let sweep = Arc::new(Self {
+            disk,
+            settings,
+            ledger,
+            replicas,
+            room_bytes,
+            is_stuck,
+            is_interrupted,
+            is_overfull,
+            stands_aside,
+            spills_all,
+        });
         let run = Sweeper::new(sweep.clone()).run();
         if is_simulated {
             task::spawn(run);
@@ -92,6 +107,10 @@ impl Sweep {
     /// Whether the disk has only just lost room that the cold strings need, and may get it back.
     pub fn is_interrupted(&self) -> bool {
         self.is_interrupted.load(Relaxed)
+    }
+
+    pub fn is_overfull(&self) -> bool {
+        self.is_overfull.load(Relaxed)
     }
 
     /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the

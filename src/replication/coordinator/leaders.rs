@@ -266,7 +266,7 @@ impl Coordinator {
             let is_current = state.has_replayed() && state.applied_id() >= replica.held;
             is_current && state.progress.may_stand() && !replica.group.has_stale_index()
         };
-        !self.replicas.get(&group).is_some_and(has_applied)
+        !self.replicas.get(&group).is_some_and(has_applied) || self.replication.replicas.accounts().stands_aside()
     }
 
     fn tell_late(&self, late: BTreeSet<GroupId>) {

@@ -131,7 +131,7 @@ impl Replicas {
         self.meta_state.replica
     }
 
-    pub(in crate::replication) fn accounts(&self) -> &MemoryAccounts {
+    pub(crate) fn accounts(&self) -> &MemoryAccounts {
         &self.memory
     }
 

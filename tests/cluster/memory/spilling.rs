@@ -193,6 +193,30 @@ fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
 }
 
 #[test]
+fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
+    let flags = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru"];
+    let mut cluster = Cluster::prepare(3, &[PLAIN, &AT_EASE, &flags].concat());
+    let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return println!("SKIPPED: no C compiler") };
+    for (shim, node) in shims.iter().zip(&mut cluster.nodes) {
+        node.cgroup = Some(Cgroup::new(LIMIT_MIB));
+        let_spill(node, "1gb");
+        shim.load_into(node);
+    }
+    assert_eq!(store(start(&mut cluster), 0..1300), None);
+    let full = cluster.leader_of("absent");
+    let (node, other) = (&cluster.nodes[full], &cluster.nodes[(full + 1) % 3]);
+    shims[full].set_direct_fault(DirectFault::Full);
+    eventually(WAIT, || node.log(), || store(other, 1300..1400).is_none() && cluster.leader_of("absent") != full);
+    assert_eq!(store(other, 1400..2400), None);
+    wait_for_info(node, "spill_stopped:1");
+    shims[full].set_direct_fault(DirectFault::None);
+    eventually(LIMIT, || node.log(), || figure(node, "used_memory") >= 2400 * VALUE_BYTES as u64);
+    check_values(other, 0..2400);
+    cluster.nodes.iter_mut().for_each(check_within_limit);
+}
+
+#[test]
 fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
     let Some(mut cluster) = prepare_cold(3, &[PLAIN, &AT_EASE].concat()) else { return };
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));

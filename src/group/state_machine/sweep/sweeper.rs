@@ -42,6 +42,8 @@ pub(super) struct Sweeper {
     damage_count: u32,
     /// Since when much more is cold than the disk has room for.
     overfull_since: Option<Instant>,
+    /// The room that the cold strings need.
+    needed_bytes: u64,
     warned: Option<Instant>,
     /// When it last spilled something, or had no need to.
     progressed: Instant,
@@ -62,6 +64,7 @@ impl Sweeper {
             failed: None,
             damage_count: 0,
             overfull_since: None,
+            needed_bytes: 0,
             warned: None,
             progressed: Instant::now(),
             compacting: Vec::new(),
@@ -95,7 +98,7 @@ impl Sweeper {
         let may_write = self.failed.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE) && self.writer.spare_bytes() > 0;
         let may_spill = (has_room && !self.writer.is_tight())
             || (is_forced && self.writer.spare_bytes() > 2 * self.writer.segment_bytes);
-        self.report_stop(is_wanted && !has_room && self.writer.is_disk_short());
+        self.report_stop((self.sweep.is_overfull() || (is_wanted && !has_room)) && self.writer.is_disk_short());
 
         for state in &states {
             let returns = state.keyspace.take_returns();
@@ -127,8 +130,20 @@ impl Sweeper {
         self.writer.measure(Allowance { free_bytes_min, kept_bytes });
         // § A full disk or a failed write lowers the capacity.
         let room_bytes = if self.failed.is_some() { 0 } else { self.writer.room_bytes() };
-        let is_overfull = self.sweep.weigh().bytes > room_bytes + self.sweep.ledger.working_bytes();
-        self.overfull_since = is_overfull.then(|| self.overfull_since.unwrap_or_else(Instant::now));
+        // § A replica that has fallen behind drops its keys for a refill, which does not make the disk any larger.
+        let stands_aside = self.sweep.stands_aside.load(Relaxed);
+        if !stands_aside {
+            self.needed_bytes = self.sweep.weigh().bytes;
+        }
+        let is_short = self.failed.is_some() || self.writer.is_disk_short();
+        let is_overfull = if stands_aside {
+            is_short && room_bytes < self.needed_bytes
+        } else {
+            self.needed_bytes > room_bytes + self.sweep.ledger.working_bytes()
+        };
+        self.sweep.is_overfull.store(is_overfull && is_short, Relaxed);
+        self.overfull_since =
+            is_overfull.then(|| self.overfull_since.filter(|_| !stands_aside).unwrap_or_else(Instant::now));
         let is_new = self.overfull_since.is_some_and(|since| since.elapsed() < INTERRUPTION_MAX);
         // § The interruption covers the whole time of the lower room.
         self.sweep.is_interrupted.fetch_or(is_new, Relaxed);
