@@ -29,6 +29,8 @@ MEMORY_CAP = 3 << 30
 # Spilling leaves room on the disk for two logs of this size.
 SPILLING_LOG = "8gb"
 SPILLING = ["--spill-max", "4gb"]
+# This many blocks push the keys to the spill disk at the smaller size too, so that both sizes do the same kind of job.
+BALLAST = 3000
 BULK = 1000
 # Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
 GROWTH_MAX = 30
@@ -167,6 +169,7 @@ class Sweep:
             cap(follower)
             blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, b"LIBRARY": LIBRARY}
             fill = encode(b"FLUSHALL", b"SYNC") + b"".join(expand(family.setup, "bulk", size, blobs))
+            fill += b"".join(encode(b"SET", b"%d" % key, blobs[b"BLOCK"]) for key in range(BALLAST * family.spills))
             for node in (leader, peer):
                 send(node.port, [fill, encode(b"FUNCTION", b"LOAD", LIBRARY)])
             # Valkey has no JSON documents or Bloom filters to dump.

@@ -47,7 +47,7 @@ impl<'a> NeededStubs<'a> {
 }
 
 /// The words that may be keys whose strings the op reads. SORT fetches what its patterns find by itself.
-pub(super) fn read_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn read_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
     let count = match op.header.code {
         OpCode::SET => usize::from(set_returns_old_value(op.body)),
         SET_IF | SET_IF_EQUAL => 1,

@@ -50,7 +50,7 @@ mod request;
 mod spec;
 pub mod table;
 
-pub(crate) use cold_keys::NeededStubs;
+pub(crate) use cold_keys::{NeededStubs, read_keys};
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
     HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,

@@ -209,11 +209,9 @@ impl GroupState {
         Box::pin(self.await_room(Arc::new(size), (thread == Thread::Worker).then_some(entry.log_id), thread)).await
     }
 
-    /// The memory of the cold strings that the batch needs. A replay first waits for the sweep.
+    /// The memory of the cold strings that the batch needs. A replica that has outrun the sweep first waits for it.
     async fn size_fetch(self: &Arc<Self>, batch: &Batch, thread: Thread) -> io::Result<u64> {
-        if !self.has_replayed() {
-            self.room.await_sweep(thread).await?;
-        }
+        self.room.await_sweep(thread).await?;
         let (state, shared) = (self.clone(), batch.clone());
         let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
         if batch.0.len() as u64 <= READ_BYTES_MAX { Ok(size()) } else { thread.run(size).await }

@@ -98,10 +98,11 @@ impl RequestBatch {
             if bytes > REPLY_BYTES_MAX {
                 *job = command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
             }
+            let _room;
             if job.cold_read().is_some_and(|read| read.places().len() > 0) {
                 let mut all = vec![&mut *job];
                 all.extend(jobs.as_mut_slice().iter_mut().map(|later| &mut *later.job));
-                Box::pin(fetch_ahead(all, pass.session)).await;
+                _room = Box::pin(fetch_ahead(all, pass.session)).await;
                 if planted::is(Bug::LookupAfterFetch) && self.loads.last().is_some_and(|load| load.wrote) {
                     continue;
                 }

@@ -2,6 +2,7 @@
 
 use crate::command::{Job, WireError};
 use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use crate::ledger::Grant;
 use crate::raft::pause;
 use crate::server::client::session::Session;
 
@@ -9,7 +10,9 @@ use crate::server::client::session::Session;
 const PLACE_COUNT_MAX: usize = 2048;
 
 /// Fetches together what the first of these jobs need, up to about one batch. A job without memory gets an error.
-pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) {
+///
+/// While the result lives, the sweep goes on making room for the jobs' replies.
+pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) -> Option<Grant> {
     let (mut bytes, mut place_count) = (0, 0);
     jobs.retain_mut(|job| {
         let Some(read) = job.cold_read().filter(|read| read.places().len() > 0) else { return false };
@@ -19,8 +22,9 @@ pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) {
         }
         fits
     });
-    let Some(_grant) = session.client.account.admit_fetch(bytes).await else {
-        return jobs.into_iter().for_each(|job| *job = Job::new(|reply| WireError::NoMemoryLeft.reply(reply)));
+    let Some(mut grant) = session.client.account.admit_fetch(bytes).await else {
+        jobs.into_iter().for_each(|job| *job = Job::new(|reply| WireError::NoMemoryLeft.reply(reply)));
+        return None;
     };
     if (1..=PLACE_COUNT_MAX).contains(&place_count) {
         let mut places = Vec::with_capacity(place_count);
@@ -29,4 +33,6 @@ pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) {
         pause().await;
         jobs.into_iter().filter_map(Job::cold_read).for_each(|read| read.fill_in(&mut values));
     }
+    grant.record(0);
+    Some(grant)
 }

@@ -246,7 +246,7 @@ fn filled_in(mut replies: Replies) -> BytesMut {
 
 /// Finishes a long read where it blocks nobody.
 async fn compute(shared: &Shared, session: &Session, mut job: Box<Job>) -> Result<BytesMut, Failure> {
-    Box::pin(fetch_ahead(vec![&mut *job], session)).await;
+    let _room = Box::pin(fetch_ahead(vec![&mut *job], session)).await;
     let write = |reply: &mut Reply| {
         job.run(reply);
         reply.fill_in();

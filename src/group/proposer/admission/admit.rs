@@ -39,6 +39,9 @@ impl Admission {
         if submissions.iter().any(|submission| submission.chunk.follows_links) {
             self.limit_late_samples(round, submissions);
         }
+        if self.state.keyspace.does_any_replica_spill() {
+            self.limit_fetches(round, submissions);
+        }
         round.add_attempts(submissions);
         if submissions.is_empty() && !self.keeps_memory_limit() {
             return None;

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::command::op::late_sample_bytes;
-use crate::command::{Forecast, Outline, Peak, WireError, can_be_measured};
+use crate::command::{Forecast, Outline, Peak, WireError, can_be_measured, read_keys};
 use crate::group::credit::{Fitting, Loan, Room, needed_bytes};
 use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
 use crate::group::proposer::admission::Admission;
@@ -42,6 +42,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 const LATE_SAMPLE_BYTES_MAX: usize = 16 << 20;
 /// Looking a series up costs nearly as much as adding a sample to it, so one op stands for so many.
 const OPS_PER_LOOK: usize = 7;
+/// Bounding this many strings that may be cold takes a few milliseconds.
+const READ_KEYS_MAX: usize = 2048;
 
 /// The place of an op among the submissions.
 #[derive(Debug, Clone, Copy)]
@@ -148,7 +150,7 @@ impl Admission {
     /// a pipeline. Each such sample has its buckets aggregated anew.
     pub(super) fn limit_late_samples(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
         let (mut bytes, mut count) = (0_usize, 0_usize);
-        let mut ends_entry = |op| {
+        let ends_entry = |op: Outline<'_>| {
             let is_full = bytes >= LATE_SAMPLE_BYTES_MAX;
             if count.is_multiple_of(OPS_PER_LOOK) {
                 bytes = bytes.saturating_add(late_sample_bytes(op, &self.state.keyspace).saturating_mul(OPS_PER_LOOK));
@@ -156,13 +158,18 @@ impl Admission {
             count += 1;
             is_full
         };
-        // The ops of a followed Redis's chunk must stay together.
-        let is_divisible = |chunk: &Chunk| chunk.follows_links && chunk.fence.is_none();
-        let mut with_samples = submissions.iter().enumerate().filter(|(_, one)| is_divisible(&one.chunk));
-        let end = with_samples.find_map(|(submission, Submission { chunk, .. })| {
-            Some(Place { submission, op: Outline::all(chunk.op_bytes()).position(&mut ends_entry)? })
-        });
-        end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
+        end_entry_where(round, submissions, |chunk| chunk.follows_links, ends_entry);
+    }
+
+    /// § Ends the entry once it reads many strings. Each is looked up here, and all may have to be fetched at once.
+    pub(super) fn limit_fetches(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
+        let mut count = 0;
+        let ends_entry = |op: Outline<'_>| {
+            let (before, own) = (count, read_keys(op).count());
+            count += own;
+            own > 0 && before >= READ_KEYS_MAX
+        };
+        end_entry_where(round, submissions, |_| true, ends_entry);
     }
 
     fn room(&self) -> Room {
@@ -259,6 +266,22 @@ impl Admission {
         // The connection may be gone.
         let _ = outcome.send(ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() });
     }
+}
+
+/// Ends the entry before the first op for which `ends_entry` holds, among the chunks that may be divided.
+fn end_entry_where(
+    round: &mut Round<'_>,
+    submissions: &mut Vec<Submission>,
+    is_divisible: impl Fn(&Chunk) -> bool,
+    mut ends_entry: impl FnMut(Outline<'_>) -> bool,
+) {
+    // The ops of a followed Redis's chunk must stay together.
+    let mut divisible =
+        submissions.iter().enumerate().filter(|(_, one)| is_divisible(&one.chunk) && one.chunk.fence.is_none());
+    let end = divisible.find_map(|(submission, Submission { chunk, .. })| {
+        Some(Place { submission, op: Outline::all(chunk.op_bytes()).position(&mut ends_entry)? })
+    });
+    end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
 }
 
 fn end_entry_before(round: &mut Round<'_>, Place { submission, op }: Place, submissions: &mut Vec<Submission>) {
