@@ -282,6 +282,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(notify_clients(shared.clone()));
     background.start(crate::server::run_saves(shared.clone()));
     background.start(crate::transfer::keep_link(shared.clone()));
+    background.start(replication.settings.clone().keep_cursors());
     background.start(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.start(replication.members.clone().record_mode(is_plain));

@@ -39,6 +39,10 @@ pub struct Slots(pub BTreeSet<Slot>);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotSet([u64; SLOT_COUNT / 64]);
 
+/// A set of key slots, as the first and last of each run. It is collected from ascending key slots.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeySlotRanges(Vec<(KeySlot, KeySlot)>);
+
 /// Table `n` holds the CRC of each byte followed by `n` zeros.
 static CRC16: [[u16; 256]; 4] = crc16_tables();
 static SLOT_OF_BLOCK: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(slot_of_block);
@@ -181,6 +185,34 @@ impl std::fmt::Display for SlotSet {
             _ => run[0].to_string(),
         });
         f.write_str(&ranges.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl KeySlotRanges {
+    pub fn contains(&self, key_slot: KeySlot) -> bool {
+        self.0.get(self.0.partition_point(|(_, last)| *last < key_slot)).is_some_and(|(first, _)| *first <= key_slot)
+    }
+
+    pub fn meets(&self, other: &Self) -> bool {
+        self.iter().any(|key_slot| other.contains(key_slot))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = KeySlot> + '_ {
+        self.0.iter().flat_map(|(first, last)| first.up_to(*last))
+    }
+}
+
+impl FromIterator<KeySlot> for KeySlotRanges {
+    fn from_iter<I: IntoIterator<Item = KeySlot>>(key_slots: I) -> Self {
+        let key_slots = Vec::from_iter(key_slots);
+        assert!(key_slots.is_sorted(), "key slots are collected in ascending order");
+        Self(key_slots.chunk_by(|one, next| one.0 + 1 == next.0).map(|run| (run[0], run[run.len() - 1])).collect())
+    }
+}
+
+impl std::fmt::Display for KeySlotRanges {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0.iter().map(|(first, last)| format!("{first}-{last}")).collect::<Vec<_>>().join(","))
     }
 }
 

@@ -17,6 +17,19 @@ pub struct FollowStatus {
     pub link: LinkStatus,
 }
 
+/// One shard of a source that is followed in streams.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamStatus {
+    pub id: u64,
+    pub primary: String,
+    /// Such as `0-99,200-200`.
+    pub key_slots: String,
+    /// Empty while its link has committed nothing of the stream.
+    pub replication_id: String,
+    pub offset: u64,
+    pub link: LinkStatus,
+}
+
 /// The link's state, which only the node that holds the link knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkStatus {
@@ -49,6 +62,14 @@ impl LinkState {
             Self::Connected => "connected",
             Self::Stopped => "stopped",
         }
+    }
+}
+
+impl fmt::Display for StreamStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { primary, key_slots, link: LinkStatus { state, lag_bytes, trouble, .. }, .. } = self;
+        write!(f, "{primary}, key slots {key_slots:.60}: {}, {lag_bytes} bytes to apply", state.name())?;
+        trouble.iter().try_for_each(|trouble| write!(f, "; {trouble}"))
     }
 }
 

@@ -105,9 +105,11 @@ impl Topology {
         WantedSettings { groups: wanted.groups.filter(|_| !self.is_group_count_set()), ..wanted }.check(self.settings)
     }
 
-    /// The most groups that the cluster should keep. `None`: the founding count is in force, and those groups exist.
+    /// The most groups that the cluster should keep. `None`: the founding count is in force, and those groups exist,
+    /// or the cluster follows streams.
     pub(super) fn wished_groups(&self) -> Option<usize> {
         match self.group_count() {
+            GroupCount::Auto | GroupCount::Fixed(_) if self.follows_streams() => None,
             GroupCount::Auto => Some(self.staying().count().clamp(1, SLOT_COUNT)),
             GroupCount::Fixed(count) => self.is_group_count_set().then_some(count as usize),
         }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
+    Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, Followed, FoundingPlan, GroupCount, GroupId,
     IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, RULES_ACROSS_SLOTS_LEVEL, ReplicaId,
-    SEARCH_LEVEL, SettingsMismatch, UserChange, WantedSettings, ZONE_LEVEL,
+    SEARCH_LEVEL, STREAMS_LEVEL, SettingsMismatch, UserChange, WantedSettings, ZONE_LEVEL,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -234,6 +234,8 @@ pub enum MetaOp {
         epoch: Epoch,
         why: String,
     },
+    /// Replaces the record of the source that is followed in streams.
+    Follow(Box<Followed>),
 }
 
 /// What an applied entry did.
@@ -332,6 +334,10 @@ pub enum MetaError {
     ProxyCount,
     #[error("another node hands out this proxy's client ids now")]
     TagTaken,
+    #[error("the cluster follows a Redis, and keeps its groups and slots meanwhile: finish the migration first")]
+    Following,
+    #[error("the cluster or its source has changed meanwhile")]
+    FollowOutdated,
 }
 
 impl MetaOp {
@@ -377,6 +383,7 @@ impl MetaOp {
             Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
             Self::KeepOneGroup { .. } => RULES_ACROSS_SLOTS_LEVEL,
+            Self::Follow(_) => STREAMS_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
             Self::Order { .. } => ORDER_LEVEL,

@@ -44,6 +44,8 @@ impl Topology {
     /// Applies one entry. Every change raises the epoch by one; an error or `Unchanged` leaves everything as it was.
     pub fn apply(&mut self, op: &MetaOp) -> Result<MetaOutcome, MetaError> {
         let outcome = match op {
+            MetaOp::StartMoves { .. } if self.follows_streams() => return Err(MetaError::Following),
+            MetaOp::Follow(next) => self.follow(next)?,
             MetaOp::Found(plan) if plan.topology().cluster_id == self.cluster_id => MetaOutcome::Unchanged,
             MetaOp::Found(_) => return Err(MetaError::AlreadyFounded(self.cluster_id)),
             MetaOp::Join { node, info, settings } => self.join(*node, info, *settings)?,
@@ -84,8 +86,7 @@ impl Topology {
             }
             MetaOp::Leaderless { epoch, groups } => self.check_epoch(*epoch).and_then(|()| self.check_known(groups))?,
             MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.keep(*group, *replica, *instead)?
+                self.check_epoch(*epoch).and_then(|()| self.keep(*group, *replica, *instead))?
             }
             MetaOp::Stay { node } => self.stay(*node)?,
             MetaOp::Configure(change) => self.configure(change)?,

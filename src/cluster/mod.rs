@@ -7,6 +7,7 @@ mod config;
 mod events;
 #[cfg(test)]
 mod fixture;
+mod followed;
 mod following;
 mod founding;
 #[cfg(test)]
@@ -49,7 +50,8 @@ pub(crate) use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
     topology as fixture_topology,
 };
-pub(crate) use following::{FollowStatus, LinkState, LinkStatus};
+pub(crate) use followed::{FollowSource, Followed, Halt, STREAM_COUNT_MAX, STREAMS_LEVEL, Stream};
+pub(crate) use following::{FollowStatus, LinkState, LinkStatus, StreamStatus};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use group_count::GroupCount;
 pub(crate) use group_count::RULES_ACROSS_SLOTS_LEVEL;

@@ -259,6 +259,7 @@ fn lay_out(
         losses: Losses::default(),
         proxies: Default::default(),
         last_backup: None,
+        followed: Default::default(),
         zones: Zones::default(),
         indexes: std::sync::Arc::default(),
     };

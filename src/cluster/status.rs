@@ -51,6 +51,9 @@ pub struct ClusterStatus {
     /// The Redis that the cluster follows.
     #[serde(default)]
     pub(crate) following: Option<super::FollowStatus>,
+    /// Its shards, if it is followed in streams.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) streams: Vec<super::StreamStatus>,
     /// From the asked node, and from each server that answers. Releases before 0.5 report none.
     #[serde(default)]
     pub(crate) conditions: Vec<NodeCondition>,

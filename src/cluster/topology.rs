@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
-    ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
+    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, Followed, GroupId, KeyRollout, Libraries, Move, MoveId,
+    NodeId, ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
 };
 use crate::clock::Timestamp;
 use crate::cluster::group_count::GroupPolicy;
@@ -144,6 +144,9 @@ pub struct Topology {
     /// Encoded after `zones`, once it is in use.
     #[serde(skip)]
     pub(super) indexes: Arc<StoredIndexes>,
+    /// Encoded after `indexes`, once it is in use.
+    #[serde(skip)]
+    pub(super) followed: Arc<Followed>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

@@ -46,8 +46,8 @@ pub use replica::{
 };
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
 pub(crate) use state_machine::{
-    FollowOp, FollowSource, GroupState, Head, ObserverCell, ResumePoint, SlotTable, Sweep, SweepSettings, apply_entry,
-    newest_bucket, restore_offline,
+    BatchPlace, BatchResult, Cursor, FollowOp, GroupState, Head, ObserverCell, ResumePoint, SlotTable, StreamStep,
+    Sweep, SweepSettings, apply_entry, newest_bucket, plan_flush_of, restore_offline,
 };
 #[cfg(test)]
 pub use state_machine::{Witnessed, set_probe};

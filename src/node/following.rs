@@ -12,8 +12,9 @@ use crate::server::{Shared, parse_replica_of};
 pub async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
     let Some(words) = shared.config.replica_of() else { return Ok(()) };
     let words = OwnedArgs::from_words(&words.split(' ').collect::<Vec<_>>());
-    let source = parse_replica_of(&words.args(), shared).map_err(|error| format!("replicaof: {error}"))?;
-    let change = FollowChange::StartOnce(source.ok_or("replicaof: give a host and a port")?);
+    let parsed = parse_replica_of(&words.args(), shared).map_err(|error| format!("replicaof: {error}"))?;
+    let FollowChange::Start(source) = parsed else { return Err("replicaof: give a host and a port".into()) };
+    let change = FollowChange::StartOnce(source);
     while let Err(error) = shared.replication.settings.change_following(&change).await {
         if error != FollowError::Unknown {
             return Err(format!("replicaof: {error}").into());

@@ -118,7 +118,11 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
 /// Starts the next batch of slot moves, if a batch is due.
 async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
     let topology = replication.replicas.newest_topology();
-    if balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology) {
+    if topology.follows_streams()
+        || balance.has_batch()
+        || waits_for_moves(&topology, unable)
+        || !balance.is_due(&topology)
+    {
         return;
     }
     let weights = match balance.look(replication).await {

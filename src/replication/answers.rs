@@ -36,7 +36,7 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
             continue;
         }
         let (answering, count_max) = match kind {
-            Ask::Move | Ask::MovePart => (&mut steps, ANSWERED_AT_ONCE),
+            Ask::Move | Ask::MovePart | Ask::Stream => (&mut steps, ANSWERED_AT_ONCE),
             Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
             Ask::Topology | Ask::Relay | Ask::SharesPassword => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
             _ => (&mut others, ANSWERED_AT_ONCE),
@@ -80,6 +80,8 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         }
         Ask::ChangeFollowing => encode(&replication.settings.change_following_here(body).await),
         Ask::FollowStatus => encode(&replication.settings.follow_status_here()),
+        Ask::Stream => encode(&replication.settings.answer_stream(body).await),
+        Ask::StreamReport => encode(&replication.settings.own_stream_report()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -32,6 +32,7 @@
 //! | `answers` | peers | answers their questions |
 //! | `peers/peer_ips` | connections | stores the IP addresses of peers |
 //! | `settings/cluster_config` (two) | topologies, a timer | applies cluster-wide settings; logs changed flags |
+//! | `settings/streams` | routes, 100 ms while following | has led groups begin, end or void followed streams |
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
@@ -84,4 +85,6 @@ pub(crate) use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad};
 pub use routes::Route;
 pub use settings::{ConfigureError, LibraryFailure, UserFailure};
-pub(crate) use settings::{FollowChange, FollowError, IndexChangeError};
+pub(crate) use settings::{
+    Delay, FollowChange, FollowError, IndexChangeError, LinkReport, SURVEY_ID, StreamAnswer, StreamCall,
+};

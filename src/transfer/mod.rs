@@ -13,6 +13,7 @@
 //! | `time_series` | loading time series, and the compaction rules that cannot be kept |
 //! | `dump` | an RDB file on disk, read with a progress bar |
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
+//! | `layout` | the nodes and shards of a Redis Cluster that is followed |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
 //! | `target` | sending commands to a cluster through redirections and failovers |
 //! | `follow/`, `migrate/` | a node's link to a Redis; the command that starts it and cuts over |
@@ -38,6 +39,7 @@ mod in_process;
 mod index_info;
 mod indexes;
 mod large;
+mod layout;
 mod load;
 mod migrate;
 mod pieces;

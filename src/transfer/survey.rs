@@ -41,7 +41,7 @@ pub fn source_kind(connection: &mut Connection) -> Result<SourceKind, ClientErro
     })
 }
 
-/// Whether this node of a cluster takes part in a move of slots. Valkey's atomic moves show in its dump instead.
+/// Whether this node of a cluster takes part in a move of slots.
 pub fn is_moving_slots(connection: &mut Connection) -> Result<bool, ClientError> {
     let nodes = connection.request(&["CLUSTER", "NODES"])?;
     let is_active = |line: &str| {
@@ -50,7 +50,17 @@ pub fn is_moving_slots(connection: &mut Connection) -> Result<bool, ClientError>
     };
     Ok(nodes.contains("->-")
         || nodes.contains("-<-")
-        || optional_text(connection, &[b"CLUSTER", b"INFO"])?.lines().any(is_active))
+        || optional_text(connection, &[b"CLUSTER", b"INFO"])?.lines().any(is_active)
+        || has_running_migration(connection)?)
+}
+
+/// Valkey lists its atomic moves, the finished ones too.
+fn has_running_migration(connection: &mut Connection) -> Result<bool, ClientError> {
+    let Some(Frame::Array(jobs)) = connection.try_call(&[b"CLUSTER", b"GETSLOTMIGRATIONS"])? else { return Ok(false) };
+    let is_running = |field: &[Frame]| {
+        field[0] == bulk("state") && !["success", "failed", "cancelled"].map(bulk).contains(&field[1])
+    };
+    Ok(jobs.iter().any(|job| matches!(job, Frame::Array(fields) if fields.chunks_exact(2).any(is_running))))
 }
 
 /// The databases that may have keys.

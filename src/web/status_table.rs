@@ -24,6 +24,7 @@ pub fn table(status: &ClusterStatus) -> String {
     line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict.headline()));
     verdict.advice().for_each(|advice| line(format_args!("{advice}")));
     status.following.iter().for_each(|following| line(format_args!("{following}")));
+    status.streams.iter().filter(|_| status.streams.len() > 1).for_each(|stream| line(format_args!("  {stream}")));
     line(format_args!(""));
 
     line(format_args!("{}", node_table(status)));
@@ -349,6 +350,7 @@ pub fn example() -> ClusterStatus {
     };
     ClusterStatus {
         following: None,
+        streams: Vec::new(),
         conditions: Vec::new(),
         proxies: Vec::new(),
         storage: Storage::Disk,

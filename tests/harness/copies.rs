@@ -61,7 +61,7 @@ pub fn assert_equal(source: &Oracle, node: &Node) -> usize {
     count
 }
 
-fn describe(side: &mut Connection, key: &[u8]) -> Vec<Reply> {
+pub fn describe(side: &mut Connection, key: &[u8]) -> Vec<Reply> {
     // `%` stands for the key, and `&` for `inner`.
     let mut read = |line: &str, inner: &[u8]| {
         let words = line.split(' ').map(|word| match word {

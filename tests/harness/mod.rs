@@ -24,6 +24,7 @@ pub mod pushes;
 pub mod queries;
 pub mod random;
 pub mod random_commands;
+pub mod redis_cluster;
 pub mod requests;
 pub mod sample;
 pub mod shim;

@@ -305,7 +305,7 @@ fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
 fn what_cannot_follow_or_be_followed_is_told_what_to_do() {
     let (cluster, several) = (Cluster::start(1, &[]), Cluster::start(1, &["--groups", "2"]));
     let node = &cluster.nodes[0];
-    assert!(say(&mut several.nodes[0].connect(), "REPLICAOF 127.0.0.1 0").contains("set-groups 1"));
+
     for (lines, expected) in [
         ("REPLICAOF 127.0.0.1 70000", "Invalid master port"),
         ("REPLICAOF a\r\nb 0", "the host must be"),
@@ -321,5 +321,6 @@ fn what_cannot_follow_or_be_followed_is_told_what_to_do() {
     await_info(node, "--join");
     let Some(source) = start_oracle("valkey-server", &["--cluster-enabled", "yes"]) else { return };
     follow(node, source.port());
-    await_info(node, "Redis Cluster, which cannot be followed");
+    await_info(node, "Redis Cluster, so it has only some of the keys");
+    assert!(say(&mut node.connect(), "REPLICAOF 127.0.0.1 0 CLUSTER").contains("another kind of source"));
 }

@@ -19,6 +19,7 @@ mod migrations;
 mod random_times;
 mod search;
 mod settings;
+mod shards;
 mod sources;
 mod time_series;
 mod top_k_and_t_digest;

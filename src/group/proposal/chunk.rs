@@ -108,6 +108,8 @@ pub(crate) enum FollowFence {
     Link { version: u64, has_transaction: bool },
     /// No other REPLICAOF has come since this generation, and the group has no keys of its own.
     Operator { generation: u64 },
+    /// The group admits the `StreamStep` with which the chunk ends.
+    Stream { has_transaction: bool },
 }
 
 /// What the proposer does for a chunk of transactions and scripts.

@@ -5,7 +5,7 @@
 //! client's write is logged after REPLICAOF, and no write of the source is logged after REPLICAOF NO ONE, twice, or out
 //! of order.
 
-use crate::group::proposal::{FollowFence, Submission, reroute};
+use crate::group::proposal::{Chunk, FollowFence, Submission, reroute};
 use crate::group::proposer::append::Proposal;
 use crate::group::proposer::round::Round;
 use crate::group::state_machine::GroupState;
@@ -35,11 +35,14 @@ impl FollowGate {
                 return Some(());
             };
             let submission = submissions.remove(at);
-            if !holds(fence, round.state()) {
+            if !holds(fence, &submission.chunk, round.state()) {
                 reroute([submission]);
                 continue;
             }
-            let is_isolated = matches!(fence, FollowFence::Link { has_transaction: true, .. });
+            let is_isolated = matches!(
+                fence,
+                FollowFence::Link { has_transaction: true, .. } | FollowFence::Stream { has_transaction: true }
+            );
             let (kind, entry) = (if is_isolated { BatchKind::Isolated } else { BatchKind::Ops }, round.next_entry());
             self.awaits_fenced = true;
             round
@@ -49,12 +52,14 @@ impl FollowGate {
     }
 }
 
-fn holds(fence: FollowFence, state: &GroupState) -> bool {
+fn holds(fence: FollowFence, chunk: &Chunk, state: &GroupState) -> bool {
     match fence {
         FollowFence::Link { version, .. } => state.following.lock().version == version,
+        FollowFence::Stream { .. } => chunk.stream_step().is_some_and(|step| state.admits(&step)),
         FollowFence::Operator { generation } => {
-            let is_vacant = || state.keyspace.counters().keys == 0 && Slot::all().all(|slot| state.keyspace.owns(slot));
-            state.following.lock().generation == generation && (state.is_following() || is_vacant())
+            let is_vacant = state.is_vacant() && Slot::all().all(|slot| state.keyspace.owns(slot));
+            let following = state.following.lock();
+            following.generation == generation && (following.source.is_some() || is_vacant)
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::command::{Forecast, Outline};
 use crate::group::credit::Fitting;
 use crate::group::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::group::replica::handle::Group;
-use crate::group::state_machine::{FollowOp, FollowState};
+use crate::group::state_machine::{FollowOp, FollowState, StreamStep};
 use crate::protocol::Protocol;
 use crate::slot::KeySlot;
 
@@ -72,7 +72,10 @@ impl Group {
         chunk.items.extend(Outline::all(&ops).map(|_| Item::Silent));
         (chunk.op_count, chunk.ops, chunk.fence) = (chunk.items.len() as u32, ops, Some(Box::new(fence)));
         // A power loss must not undo a cut-over, whatever the fsync mode.
-        chunk.durable = matches!(last, FollowOp::Start(_) | FollowOp::End);
+        chunk.durable = matches!(
+            last,
+            FollowOp::Start(_) | FollowOp::End | FollowOp::Stream(StreamStep::Begin { .. } | StreamStep::End { .. })
+        );
         chunk.push_follow(&last);
         matches!(self.submit(chunk).await, ChunkOutcome::Replied { .. })
     }

@@ -11,9 +11,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::FollowSource;
 use crate::command::op::{DamagedBody, Op, OpReader};
 use crate::command::{OpCode, Outline};
 use crate::group::proposal::Chunk;
+use crate::group::state_machine::cursors::{BatchResult, Cursors, StreamStep};
 use crate::group::state_machine::group_state::GroupState;
 use crate::keyspace::{Applied, Position};
 use crate::protocol::Reply;
@@ -23,17 +25,6 @@ use crate::slot::KeySlot;
 /// Redis replicates even the writes that it has answered with them.
 const REPLICATED_ERRORS: [&[u8]; 3] =
     [b"ERR non scaling filter is full", b"CMS: INCRBY overflow", b"TopK: increment must be"];
-
-/// The server that is followed, and how to log in to it. § It has no `Debug`, which would show the password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FollowSource {
-    pub host: String,
-    pub port: u16,
-    /// Empty for the default user.
-    pub user: String,
-    pub password: String,
-    pub has_tls: bool,
-}
 
 /// A place in the source's stream, outside any transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +46,8 @@ pub(crate) enum FollowOp {
     /// The link stops for this reason.
     Stop(String),
     End,
+    /// From feature level 5.
+    Stream(StreamStep),
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -71,6 +64,9 @@ pub(crate) struct FollowState {
     pub failure: Option<String>,
     /// At this version the data may lack a write of the source. Replicas may differ in this too.
     doubted_version: Option<u64>,
+    /// A group follows either `source` or streams. Encoded behind the other fields, once it is in use.
+    #[serde(skip)]
+    pub cursors: Cursors,
 }
 
 impl FollowState {
@@ -79,7 +75,7 @@ impl FollowState {
         self.point.as_ref().filter(|_| self.doubted_version != Some(self.version))
     }
 
-    fn apply(&mut self, op: FollowOp) {
+    fn apply(&mut self, op: FollowOp, owns: &dyn Fn(KeySlot) -> bool) {
         let is_doubted = self.failure.is_some() || self.doubted_version == Some(self.version);
         self.version += 1;
         match op {
@@ -90,7 +86,15 @@ impl FollowState {
             FollowOp::Load => self.point = None,
             FollowOp::Advance(point) => self.point = Some(point),
             FollowOp::Stop(reason) => self.failure = Some(reason),
-            FollowOp::End => *self = Self { version: self.version, generation: self.version, ..Self::default() },
+            FollowOp::End => {
+                let cursors = std::mem::take(&mut self.cursors);
+                *self = Self { version: self.version, generation: self.version, cursors, ..Self::default() };
+            }
+            FollowOp::Stream(step) => {
+                let unfailed =
+                    if self.doubted_version.take().is_some() { BatchResult::Doubted } else { BatchResult::Applied };
+                self.cursors.apply(step, self.failure.take().map_or(unfailed, BatchResult::Failed), owns);
+            }
         }
     }
 
@@ -106,6 +110,11 @@ impl std::fmt::Debug for FollowState {
 }
 
 impl Chunk {
+    pub(in crate::group) fn stream_step(&self) -> Option<StreamStep> {
+        let op = postcard::from_bytes(Outline::all(self.op_bytes()).last()?.words().next()?).ok()?;
+        if let FollowOp::Stream(step) = op { Some(step) } else { None }
+    }
+
     pub(in crate::group) fn push_follow(&mut self, op: &FollowOp) {
         let body = postcard::to_stdvec(op).expect("numbers and texts encode");
         self.push_silent(OpCode::FOLLOW, KeySlot::of_key(b""), |writer| writer.bytes(&body));
@@ -129,13 +138,25 @@ impl GroupState {
         self.keyspace.is_expiry_suspended()
     }
 
+    /// Whether the group has no keys, and follows nothing.
+    pub(crate) fn is_vacant(&self) -> bool {
+        !self.is_following() && self.keyspace.counters().keys == 0
+    }
+
+    /// § A group with keys never begins to follow, because a copy would delete writes that it has acknowledged.
+    pub(crate) fn admits(&self, step: &StreamStep) -> bool {
+        let may_begin = !matches!(step, StreamStep::Begin { .. }) || self.is_vacant();
+        let following = self.following.lock();
+        may_begin && following.source.is_none() && following.cursors.admits(step)
+    }
+
     pub(super) fn update_following(&self, update: impl FnOnce(&mut FollowState)) {
         let mut following = self.following.lock();
-        let generation = following.generation;
+        let generations = (following.generation, following.cursors.generation);
         update(&mut following);
-        self.lacks_snapshot.store(following.is_loading(), Relaxed);
-        self.keyspace.set_expiry_suspended(following.source.is_some());
-        if following.generation != generation {
+        self.lacks_snapshot.store(following.is_loading() || following.cursors.is_loading, Relaxed);
+        self.keyspace.set_expiry_suspended(following.source.is_some() || following.cursors.is_following);
+        if (following.generation, following.cursors.generation) != generations {
             *self.link.lock() = Default::default();
             self.changes.send_modify(|count| *count += 1);
         }
@@ -147,9 +168,12 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
     // § Drop a partly loaded snapshot, so that clients cannot mistake it for all of the source's data.
     if matches!(op, FollowOp::End) && state.following.lock().is_loading() {
         KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+    } else if matches!(op, FollowOp::Stream(StreamStep::End { .. })) {
+        let unfinished = state.following.lock().cursors.unfinished();
+        unfinished.into_iter().for_each(|key_slot| state.keyspace.flush(key_slot, position));
     }
     state.keyspace.set_access_clock(state.stamp());
-    state.update_following(|following| following.apply(op));
+    state.update_following(|following| following.apply(op, &|key_slot| state.keyspace.owns(key_slot.slot())));
     Ok(())
 }
 

@@ -11,10 +11,11 @@ use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::{following, move_op};
 use crate::keyspace::{Position, SlotState};
 use crate::protocol::Reply;
-use crate::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
+use crate::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet};
 
 /// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
-/// bitmap and one byte: 1 for all databases, 0 for the op's database.
+/// bitmap and one byte: 1 for all databases, 0 for the op's database. From feature level 5 its bitmap may have a bit
+/// per key slot instead. It then empties those of them that the group owns.
 const BITMAP_BYTES: usize = SLOT_COUNT / 8;
 
 impl Chunk {
@@ -47,6 +48,14 @@ impl Chunk {
             Ok(())
         })
     }
+}
+
+/// The body of a FLUSH_SLOTS for one shard of a Redis Cluster, which may end inside a slot.
+pub(crate) fn plan_flush_of(key_slots: &KeySlotRanges, has_all_databases: bool, writer: &mut OpWriter<'_>) {
+    let mut bitmap = [0; KEY_SLOT_COUNT / 8];
+    key_slots.iter().for_each(|key_slot| bitmap[key_slot.index() / 8] |= 1 << (key_slot.index() % 8));
+    writer.bytes(&bitmap);
+    writer.u8(has_all_databases.into());
 }
 
 fn bitmap_of(slots: impl Iterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
@@ -93,13 +102,19 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
 
 fn flush_slots(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
     let mut body = OpReader::new(&op.body);
-    let named = slots_in(body.bytes()?)?;
+    let bitmap = body.bytes()?;
     let database = (body.u8()? == 0).then_some(op.database);
-    // § All or nothing, so that the proposer knows which slots are empty.
-    if !state.read_slots(|slots| named.iter().all(|slot| slots.owns(slot))) {
-        return Ok(());
-    }
-    for key_slot in named.iter().flat_map(Slot::key_slots) {
+    let key_slots: Vec<KeySlot> = if bitmap.len() == KEY_SLOT_COUNT / 8 {
+        KeySlot::all().filter(|key_slot| bitmap[key_slot.index() / 8] & (1 << (key_slot.index() % 8)) != 0).collect()
+    } else {
+        let named = slots_in(bitmap)?;
+        // § All or nothing, so that the proposer knows which slots are empty.
+        if !state.read_slots(|slots| named.iter().all(|slot| slots.owns(slot))) {
+            return Ok(());
+        }
+        named.iter().flat_map(Slot::key_slots).collect()
+    };
+    for key_slot in key_slots {
         match database {
             Some(database) => state.keyspace.flush_database(key_slot, database, position),
             None => state.keyspace.flush(key_slot, position),

@@ -7,7 +7,8 @@
 //! replica's ops before they are logged. `room` waits for the memory that `need` expects an entry to take, and
 //! `catch_up` keeps a node's replicas in step while they are behind. `stall` replaces a snapshot that cannot fit.
 //! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
-//! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
+//! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis, with
+//! `cursors` for several streams.
 //!
 //! Three choices here are not obvious:
 //!
@@ -21,6 +22,7 @@
 mod apply;
 mod catch_up;
 mod cold_keys;
+mod cursors;
 mod direct;
 mod following;
 mod group_op;
@@ -42,7 +44,9 @@ mod sweep;
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
 pub use catch_up::{CatchUp, GrowthGate};
-pub(crate) use following::{FollowOp, FollowSource, FollowState, ResumePoint};
+pub(crate) use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
+pub(crate) use following::{FollowOp, FollowState, ResumePoint};
+pub(crate) use group_op::plan_flush_of;
 #[cfg(test)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};

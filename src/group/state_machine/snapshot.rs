@@ -100,9 +100,10 @@ impl Head {
     }
 
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let encoded = match self.following.version {
-            0 => postcard::to_stdvec(self),
-            _ => postcard::to_stdvec(&(self, &self.following)),
+        let encoded = match (self.following.version, self.following.cursors.generation) {
+            (0, _) => postcard::to_stdvec(self),
+            (_, 0) => postcard::to_stdvec(&(self, &self.following)),
+            (_, _) => postcard::to_stdvec(&(self, &self.following, &self.following.cursors)),
         };
         encoded.map_err(io::Error::other)
     }
@@ -116,8 +117,14 @@ impl Head {
     }
 
     pub(super) fn decode(block: &[u8]) -> postcard::Result<Self> {
-        let (head, rest) = postcard::take_from_bytes(block)?;
-        Ok(if rest.is_empty() { head } else { Self { following: postcard::from_bytes(rest)?, ..head } })
+        let (mut head, mut rest): (Self, _) = postcard::take_from_bytes(block)?;
+        if !rest.is_empty() {
+            (head.following, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            head.following.cursors = postcard::from_bytes(rest)?;
+        }
+        Ok(head)
     }
 
     pub(super) fn meta(&self) -> SnapshotMeta {

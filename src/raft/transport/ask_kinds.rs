@@ -80,6 +80,10 @@ ask_kinds! {
     ChangeFollowing = 70, level 3;
     /// Report the state of the link to the followed Redis. The body is empty.
     FollowStatus = 71, level 3;
+    /// A step or a part of a batch of a followed stream; see `stream_calls.rs`.
+    Stream = 72, level 5;
+    /// Report the receiver's links to streams. The body is empty.
+    StreamReport = 73, level 5;
     /// Release 0.4 polls for free memory with this. The answer is `None`, which refuses none of its writes.
     Headroom = 90, level 4;
     /// Name the compaction rules that need a single group. The body is empty; see `members/group_count.rs`.

@@ -25,9 +25,7 @@ impl Members {
             return Err(Failure(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
         }
         if self.settings.follow_status().await.is_some() {
-            return Err(Failure(
-                "the cluster follows a Redis, which needs one group: finish the migration first".to_owned(),
-            ));
+            return Err(Failure(MetaError::Following.to_string()));
         }
         if topology.is_paused() {
             return Err(Failure("rebalancing is paused: run `kvorum cluster resume-rebalance` first".to_owned()));

@@ -37,13 +37,18 @@ impl Reports {
             let status = self.group_status(&topology, group, &replicas, led.get(&group));
             GroupStatus { move_trouble: lack_of_space(&topology, &led, group).or(status.move_trouble), ..status }
         });
+        let (following, streams) = match self.settings.streams_status().await {
+            Some((whole, streams)) => (Some(whole), streams),
+            None => (self.settings.follow_status().await, Vec::new()),
+        };
         ClusterStatus {
             cluster_id: topology.cluster_id().to_string(),
             epoch: topology.epoch().0,
             asked: self.replicas.node().to_string(),
             nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory, &history),
             proxies: self.proxy_statuses(),
-            following: self.settings.follow_status().await,
+            following,
+            streams,
             conditions: conditions.into_values().collect(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::until_tick;
 use crate::cluster::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
+use crate::collections::SortedMap;
 use crate::raft::Ask;
 use crate::random;
 use crate::replication::failure::Failure;
@@ -23,6 +24,8 @@ use crate::replication::peers::Peers;
 use crate::replication::polling::{CHANGE_WAIT_MAX, POLL, wait_until};
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
+use crate::replication::settings::stream_calls::StreamInbox;
+use crate::replication::settings::stream_status::LinkReport;
 
 /// How often the background task looks for new connections.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,6 +63,9 @@ pub(crate) struct ClusterSettings {
     pub(super) peers: Arc<Peers>,
     pub(super) meta: Arc<Meta>,
     config: Mutex<InForce>,
+    pub(super) stream_inbox: StreamInbox,
+    /// The links to streams that this node holds.
+    pub(crate) links: Mutex<SortedMap<u64, LinkReport>>,
 }
 
 impl ClusterSettings {
@@ -75,6 +81,8 @@ impl ClusterSettings {
             peers: peers.clone(),
             meta: meta.clone(),
             config: Mutex::default(),
+            stream_inbox: StreamInbox::default(),
+            links: Mutex::default(),
         }
     }
 

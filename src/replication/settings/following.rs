@@ -1,4 +1,5 @@
 //! Starts, ends and reports the following of a Redis from any node, by asking the leader of the cluster's only group.
+//! With several groups, or for a Redis Cluster, `streams.rs` takes over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +8,9 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::FollowStatus;
+use crate::cluster::{FollowSource, FollowStatus};
 use crate::command::OpCode;
-use crate::group::{FollowFence, FollowOp, FollowSource, Group};
+use crate::group::{FollowFence, FollowOp, Group};
 use crate::raft::Ask;
 use crate::replication::failure::Failure;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
@@ -30,11 +31,13 @@ pub(crate) enum FollowChange {
     /// cut-over.
     StartOnce(FollowSource),
     End,
+    /// The source is any node of a Redis Cluster.
+    StartCluster(FollowSource),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum FollowError {
-    #[error("only a cluster with one group can follow a Redis; run `kvorum cluster set-groups 1` first")]
+    #[error("this setting is for a cluster with one group; remove it, and run `kvorum migrate`")]
     SeveralGroups,
     #[error("this cluster has keys or functions, which following would delete; run FLUSHALL and FUNCTION FLUSH first")]
     NotEmpty,
@@ -42,6 +45,12 @@ pub(crate) enum FollowError {
     Level,
     #[error("no leader has confirmed the change, so it may or may not happen; try again")]
     Unknown,
+    #[error("following a Redis Cluster, or with several groups, needs feature level 5; upgrade all nodes first")]
+    StreamsLevel,
+    #[error("this cluster follows another kind of source; send it REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH first")]
+    OtherKind,
+    #[error("this cluster is moving slots or changing its number of groups; try again when that has ended")]
+    Reshaping,
 }
 
 impl ClusterSettings {
@@ -51,9 +60,22 @@ impl ClusterSettings {
         }
         let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_stdvec(change).expect("texts encode"));
         let generation = loop {
-            let outcome = match self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
-                Some(outcome) => outcome,
-                None => self.change_following_here(&body).await,
+            let topology = self.replicas.newest_topology();
+            let has_followed = topology.followed().generation > 0;
+            let is_sharded = topology.groups().len().max(topology.target_group_count()) > 1;
+            let needs_streams = match change {
+                FollowChange::StartCluster(_) => true,
+                FollowChange::StartOnce(_) => has_followed,
+                FollowChange::Start(_) | FollowChange::End => {
+                    topology.follows_streams() || (is_sharded && self.follow_status().await.is_none())
+                }
+            };
+            let outcome = if needs_streams {
+                self.change_streams(&topology, change).await.map(|()| 0)
+            } else if let Some(outcome) = self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
+                outcome
+            } else {
+                self.change_following_here(&body).await
             };
             if outcome != Err(FollowError::Unknown) || Instant::now() > deadline {
                 break outcome?;
@@ -68,6 +90,9 @@ impl ClusterSettings {
 
     /// `None` if the cluster follows nothing. A node whose replica has replayed its log knows that without asking.
     pub async fn follow_status(&self) -> Option<FollowStatus> {
+        if let Some((status, _)) = self.streams_status().await {
+            return Some(status);
+        }
         let informed = self.first_replica().filter(|group| group.state().has_replayed());
         let may_follow = informed.map_or(self.replicas.topology().groups().len() == 1, |group| group.is_following());
         if !may_follow {
@@ -79,7 +104,7 @@ impl ClusterSettings {
     /// Fails while reads get `LOADING` because the source's snapshot is missing. It works on a node without a replica
     /// too, which asks the leader.
     pub async fn check_source_loaded(&self) -> Result<(), Failure> {
-        let lacks_snapshot = match self.first_replica() {
+        let lacks_snapshot = match self.first_replica().filter(|_| !self.replicas.newest_topology().follows_streams()) {
             Some(group) => group.lacks_snapshot(),
             None => self.follow_status().await.is_some_and(|status| status.replication_id.is_empty()),
         };
@@ -87,7 +112,7 @@ impl ClusterSettings {
     }
 
     pub fn follow_status_here(&self) -> Option<FollowStatus> {
-        self.first_replica()?.follow_status()
+        self.streams_status_here().or_else(|| self.first_replica()?.follow_status())
     }
 
     /// Makes the change as the group's leader. Returns the generation that includes it.
@@ -98,7 +123,12 @@ impl ClusterSettings {
         };
         group.read_index().await.map_err(|_| FollowError::Unknown)?;
         let known = group.read_following(Clone::clone);
+        // The asking node, or this group, is behind the meta group.
+        if known.cursors.is_following {
+            return Err(FollowError::Unknown);
+        }
         let op = match change {
+            FollowChange::StartCluster(_) => return Err(FollowError::Unknown),
             FollowChange::End if known.source.is_some() => FollowOp::End,
             FollowChange::StartOnce(source) if known.generation == 0 => FollowOp::Start(source),
             FollowChange::Start(source) if known.source.as_ref() != Some(&source) || known.failure.is_some() => {

@@ -5,6 +5,9 @@ mod following;
 mod indexes;
 mod key_rollout;
 mod libraries;
+mod stream_calls;
+mod stream_status;
+mod streams;
 mod users;
 mod zone_record;
 
@@ -14,4 +17,6 @@ pub(super) use following::AWAITS_SOURCE;
 pub(crate) use following::{FollowChange, FollowError};
 pub(crate) use indexes::IndexChangeError;
 pub use libraries::LibraryFailure;
+pub(crate) use stream_calls::{Delay, StreamAnswer, StreamCall};
+pub(crate) use stream_status::{LinkReport, SURVEY_ID};
 pub use users::UserFailure;

@@ -1,8 +1,8 @@
 //! REPLICAOF, and the settings that say how to log in to the source.
 
-use crate::cluster::LinkState;
+use crate::cluster::{FollowSource, LinkState};
 use crate::command::WireError;
-use crate::group::FollowSource;
+
 use crate::protocol::Args;
 use crate::replication::FollowChange;
 use crate::server::commands::context::CommandContext;
@@ -23,31 +23,32 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
     match parse_replica_of(&args.behind(1), context.shared) {
         Err(error) => error.reply(context.reply),
-        Ok(source) => {
-            let change = source.map_or(FollowChange::End, FollowChange::Start);
-            match context.shared.replication.settings.change_following(&change).await {
-                Ok(()) => context.reply.ok(),
-                Err(error) => context.reply.error(&format!("ERR {error}")),
-            }
-        }
+        Ok(change) => match context.shared.replication.settings.change_following(&change).await {
+            Ok(()) => context.reply.ok(),
+            Err(error) => context.reply.error(&format!("ERR {error}")),
+        },
     }
 }
 
-/// Parses the source that REPLICAOF's arguments name, or `None` for NO ONE. Omitted values come from this node's
-/// settings.
-pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<Option<FollowSource>, WireError> {
+/// Parses REPLICAOF's arguments. Omitted values come from this node's settings.
+pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<FollowChange, WireError> {
     let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
     let setting = |name| shared.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
     let words: Vec<&str> = args.iter().map(str::from_utf8).collect::<Result<_, _>>().map_err(|_| WireError::Syntax)?;
     let (host, port, mut options) = match &words[..] {
-        [no, one] if is(no, "no") && is(one, "one") => return Ok(None),
+        [no, one] if is(no, "no") && is(one, "one") => return Ok(FollowChange::End),
         [host, port, options @ ..] => (*host, port.parse().map_err(|_| WireError::SourcePort)?, options),
         [] | [_] => return Err(WireError::Syntax),
     };
     let settings = ["masteruser", "masterauth", "tls-replication"].map(setting);
     let [mut user, mut password, mut tls] = settings.each_ref().map(String::as_str);
+    let mut start: fn(FollowSource) -> FollowChange = FollowChange::Start;
     while let [keyword, values @ ..] = options {
         match values {
+            rest if is(keyword, "cluster") => {
+                start = FollowChange::StartCluster;
+                options = rest;
+            }
             [name, secret, rest @ ..] if is(keyword, "auth") => (user, password, options) = (name, secret, rest),
             [value, rest @ ..] if is(keyword, "tls") && (is(value, "yes") || is(value, "no")) => {
                 (tls, options) = (value, rest);
@@ -61,5 +62,5 @@ pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<Optio
         return Err(WireError::SourceLogin);
     }
     let [host, user, password] = [host, user, password].map(str::to_owned);
-    Ok(Some(FollowSource { host, port, user, password, has_tls: is(tls, "yes") }))
+    Ok(start(FollowSource { host, port, user, password, has_tls: is(tls, "yes") }))
 }

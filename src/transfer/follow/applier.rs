@@ -4,53 +4,66 @@
 //! write before it has failed.
 
 use std::io::BufReader;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use futures_util::FutureExt;
+use tokio::sync::oneshot;
 
+use super::courier::Courier;
 use super::handshake::Start;
-use super::link::{Link, LinkError};
+use super::intake::Intake;
+use super::link::{Link, LinkError, RETRY_PAUSE, pause_for};
 use super::snapshot::{Values, read_snapshot};
 use super::spool::{BUFFER_BYTES, Spool};
 use crate::cluster::LinkState;
 use crate::collections::CollectTree;
 use crate::command::{ChannelKind, OpCode, parse_integer};
-use crate::group::{FollowFence, FollowOp, ResumePoint};
+use crate::group::{BatchPlace, FollowFence, FollowOp, ResumePoint};
 use crate::protocol::OwnedArgs;
 use crate::rdb::file::Record;
 use crate::server::{publish, replay_index_edit, reset_libraries};
 use crate::task;
 use crate::transfer::replay::{CommandReader, IndexStep, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Finding out whether writes fit can take as long as applying them.
-const MEASURING_PAUSE: Duration = Duration::from_secs(1);
-
 pub struct Applier<'a> {
-    link: &'a Link,
+    link: &'a Arc<Link>,
     spool: &'a Spool,
-    /// Of the group's `FollowState`, once the entry in flight is applied.
-    version: u64,
+    intake: &'a Intake<'a>,
+    sink: Sink,
     in_flight: Option<InFlight>,
 }
 
+/// Where the batches go.
+pub enum Sink {
+    /// With the version of the group's `FollowState`, once the entry in flight is applied.
+    Group {
+        version: u64,
+    },
+    Groups(Courier),
+}
+
 struct InFlight {
-    is_applied: JoinHandle<bool>,
+    result: oneshot::Receiver<Result<(), LinkError>>,
     spooled_bytes: u64,
-    offset: Option<u64>,
+    point: Option<ResumePoint>,
     messages: Vec<(ChannelKind, OwnedArgs)>,
 }
 
 impl<'a> Applier<'a> {
-    pub fn new(link: &'a Link, spool: &'a Spool, version: u64) -> Self {
-        Self { link, spool, version, in_flight: None }
+    pub fn new(link: &'a Arc<Link>, spool: &'a Spool, intake: &'a Intake<'a>, sink: Sink) -> Self {
+        Self { link, spool, intake, sink, in_flight: None }
     }
 
     /// Returns when the spool is closed and all its whole units are committed.
     pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
-        let mut source = BufReader::with_capacity(BUFFER_BYTES, self.spool);
+        let mut source = BufReader::with_capacity(BUFFER_BYTES.min(self.link.batch_bytes_max()), self.intake);
         let mut writes =
             Writes::new(self.link.shared.replication.replicas.topology().level().max(OpCode::FOLLOW.level()));
+        writes.bytes_max = writes.bytes_max.min(self.link.batch_bytes_max());
+        if let (Sink::Groups(courier), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
+            (writes.share, courier.offset) = (Some(courier.share.clone()), point.offset);
+        }
         let start = match start {
             Start::Snapshot(point) => {
                 let loaded = self.load(&mut source, &mut writes);
@@ -81,36 +94,42 @@ impl<'a> Applier<'a> {
     /// Adds units until the batch is full or no more are at hand. False at the end of the spool.
     fn collect(
         &self,
-        reader: &mut CommandReader<BufReader<&Spool>>,
+        reader: &mut CommandReader<BufReader<&Intake<'_>>>,
         writes: &mut Writes,
         offset: &mut u64,
     ) -> Result<bool, ReplayError> {
         let (start, mut now) = (*offset - reader.offset, None);
+        let offset_max = if let Sink::Groups(courier) = &self.sink { courier.offset_max() } else { u64::MAX };
         while reader.advance()? {
             writes.add_unit(reader.unit(), *now.get_or_insert_with(|| self.link.group.time().clock))?;
             *offset = start + reader.offset;
-            if writes.is_full() || self.is_drained(reader) {
+            self.intake.release();
+            if writes.is_full() || *offset >= offset_max || self.is_drained(reader) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn is_drained(&self, reader: &CommandReader<BufReader<&Spool>>) -> bool {
+    fn is_drained(&self, reader: &CommandReader<BufReader<&Intake<'_>>>) -> bool {
         reader.source.buffer().is_empty() && self.spool.figures().is_drained()
     }
 
     /// Replaces all keys and libraries, and returns the database in which the stream begins.
-    fn load(&mut self, source: &mut BufReader<&Spool>, writes: &mut Writes) -> Result<u64, LinkError> {
+    fn load(&mut self, source: &mut BufReader<&Intake<'_>>, writes: &mut Writes) -> Result<u64, LinkError> {
         // § Readers get LOADING before the first key goes. These two entries need no room.
-        self.submit(writes.take(), None);
+        let key_slots = writes.share.as_ref().map(|share| share.key_slots.clone());
+        self.submit(writes.take(), key_slots.map_or(BatchPlace::Load, BatchPlace::Copy));
         writes.add_words(&[b"FLUSHALL"])?;
         self.settle()?;
-        self.submit(writes.take(), None);
+        self.submit(writes.take(), BatchPlace::Load);
         let (mut libraries, mut database) = (Sources::new(), 0);
         read_snapshot(source, Values::Kept, |record| {
             match record {
-                Record::Key(key) => writes.add_key(&key, |writes| self.propose(writes, None))?,
+                Record::Key(key) => {
+                    self.intake.reserve(key.expanded_bytes)?;
+                    writes.add_key(&key, |writes| self.propose(writes, None))?;
+                }
                 Record::Library(source) => LibraryStep::Put(source).apply(&mut libraries)?,
                 Record::Field { name, value } if name == b"repl-stream-db" => {
                     database = parse_integer(&value).and_then(|number| number.try_into().ok()).unwrap_or(0);
@@ -124,6 +143,7 @@ impl<'a> Applier<'a> {
                 // `check_snapshot` has refused foreign keys.
                 Record::Field { .. } | Record::ForeignKey { .. } => (),
             }
+            self.intake.release();
             Ok(())
         })?;
         writes.library_steps =
@@ -133,42 +153,48 @@ impl<'a> Applier<'a> {
 
     /// `point` is `None` within a snapshot.
     fn propose(&mut self, writes: &mut Writes, point: Option<ResumePoint>) -> Result<(), LinkError> {
+        self.intake.release();
         self.settle()?;
-        self.await_room(&writes.ops)?;
+        match &self.sink {
+            Sink::Group { .. } => self.await_room(&writes.ops)?,
+            Sink::Groups(courier) if courier.share.has_definitions() => (),
+            Sink::Groups(_) => (writes.library_steps, writes.index_steps) = Default::default(),
+        }
         if !writes.library_steps.is_empty() {
             self.change_libraries(std::mem::take(&mut writes.library_steps))?;
         }
         writes.index_steps.iter().try_for_each(|step| self.change_indexes(step))?;
-        self.submit(writes.take(), point);
+        self.submit(writes.take(), point.map_or(BatchPlace::Load, BatchPlace::Advance));
         Ok(())
     }
 
-    fn submit(&mut self, Writes { ops, has_transaction, messages, .. }: Writes, point: Option<ResumePoint>) {
-        let (group, fence) = (self.link.group.clone(), FollowFence::Link { version: self.version, has_transaction });
-        let (offset, last) =
-            (point.as_ref().map(|point| point.offset), point.map_or(FollowOp::Load, FollowOp::Advance));
-        let is_applied =
-            task::spawn_on(&self.link.group.runtime, async move { group.submit_following(ops, last, fence).await });
-        self.in_flight =
-            Some(InFlight { is_applied, spooled_bytes: self.spool.figures().read_bytes, offset, messages });
-        self.version += 1;
+    fn submit(&mut self, Writes { ops, has_transaction, messages, .. }: Writes, place: BatchPlace) {
+        let (link, point) =
+            (self.link.clone(), if let BatchPlace::Advance(point) = &place { Some(point.clone()) } else { None });
+        let logged = match &mut self.sink {
+            Sink::Groups(courier) => courier.deliver(link, ops, has_transaction, place).boxed(),
+            Sink::Group { version } => {
+                let fence = FollowFence::Link { version: std::mem::replace(version, *version + 1), has_transaction };
+                let last = point.clone().map_or(FollowOp::Load, FollowOp::Advance);
+                Box::pin(async move {
+                    link.group.submit_following(ops, last, fence).await.then_some(()).ok_or(LinkError::Uncommitted)?;
+                    link.group.read_following(|state| state.failure.clone()).map(LinkError::Failed).map_or(Ok(()), Err)
+                })
+            }
+        };
+        let (result, spooled_bytes) = (self.link.start(logged), self.spool.figures().read_bytes);
+        self.in_flight = Some(InFlight { result, spooled_bytes, point, messages });
     }
 
     /// Waits for the entry in flight.
     fn settle(&mut self) -> Result<(), LinkError> {
-        let Some(InFlight { is_applied, spooled_bytes, offset, messages }) = self.in_flight.take() else {
+        let Some(InFlight { result, spooled_bytes, point, messages }) = self.in_flight.take() else {
             return Ok(());
         };
-        let group = &self.link.group;
-        let is_applied = group.runtime.block_on(is_applied).unwrap_or(false);
-        let failure = group.read_following(|state| state.failure.clone());
-        if !is_applied || !self.link.is_wanted() {
-            return Err(LinkError::Uncommitted);
-        } else if let Some(failure) = failure {
-            return Err(LinkError::Failed(failure));
-        }
-        self.spool.note_committed(spooled_bytes, offset);
-        let _runtime = group.runtime.enter();
+        result.blocking_recv().ok().filter(|_| self.link.is_wanted()).ok_or(LinkError::Uncommitted)??;
+        self.spool.note_committed(spooled_bytes, point.as_ref().map(|point| point.offset));
+        self.link.report_stream(|report| report.point = point);
+        let _runtime = self.link.group.runtime.enter();
         for (kind, message) in messages {
             if let Err(error) = publish(&self.link.shared, kind, &message.args()[1], &message.args()[2]) {
                 tracing::warn!(%error, "a message from Redis was not published");
@@ -177,29 +203,18 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// § Nothing may be evicted or refused, so the stream waits in the spool while memory or a disk is full.
     fn await_room(&self, ops: &[u8]) -> Result<(), LinkError> {
-        let replication = &self.link.shared.replication;
-        loop {
-            let memory = replication.replicas.memory();
-            if (1..memory.used_bytes).contains(&memory.max_bytes) {
-                self.link.report_trouble("the source's data exceeds maxmemory; raise that with CONFIG SET");
-            } else if self.link.group.refuses_writes() || !replication.replicas.space().fits(ops.len() as u64) {
-                self.link.report_trouble("the cluster is short of disk space");
-            } else if !self.link.group.has_memory_for(ops) {
-                self.link.report_trouble("the source's next writes may need more memory than a node has left");
-                self.link.pause(MEASURING_PAUSE)?;
-            } else {
-                self.link.report(|status| status.trouble = None);
-                return Ok(());
-            }
-            self.link.pause(RETRY_PAUSE)?;
+        while let Err(delay) = self.link.shared.replication.settings.check_room(&self.link.group, ops) {
+            self.link.report_trouble(&delay.to_string());
+            self.link.pause(pause_for(delay))?;
         }
+        self.link.report(|status| status.trouble = None);
+        Ok(())
     }
 
     /// Like the libraries, the definitions of indexes change ahead of the offset.
     fn change_indexes(&self, step: &IndexStep) -> Result<(), LinkError> {
-        let Link { shared, group, .. } = self.link;
+        let Link { shared, group, .. } = &**self.link;
         while let Some(edit) = step.edit(shared.replication.replicas.newest_topology().indexes()) {
             let shared = shared.clone();
             let changing = task::spawn_on(&group.runtime, async move { replay_index_edit(edit, &shared).await });
@@ -217,7 +232,7 @@ impl<'a> Applier<'a> {
 
     /// § The meta group holds the libraries, so they change ahead of the offset. A new leader then repeats the steps.
     fn change_libraries(&self, steps: Vec<LibraryStep>) -> Result<(), LinkError> {
-        let Link { shared, group, .. } = self.link;
+        let Link { shared, group, .. } = &**self.link;
         let known = shared.replication.settings.libraries_blocking();
         let mut sources: Sources =
             known.iter().map(|library| (library.name.clone(), library.source.to_vec())).collect_tree();

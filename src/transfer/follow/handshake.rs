@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::link::{Link, LinkError, POLL};
+use super::link::{Job, Link, LinkError, POLL};
 use crate::client::{Access, ClientError, Connection, encoded};
 use crate::cluster::LinkState;
 use crate::config::{HostPort, Secret};
 use crate::group::ResumePoint;
 use crate::protocol::Frame;
 use crate::tls::{Connector, IdentityFiles};
+use crate::transfer::layout::Layout;
 use crate::transfer::replay::JsonDialect;
 use crate::transfer::survey::{SourceKind, source_kind};
 
@@ -31,12 +32,41 @@ pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
     }
 }
 
-/// Afterwards a read of the connection waits no longer than [`POLL`].
-pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
+/// Resumes at the first of `points`, which is the lowest. Afterwards a read waits no longer than [`POLL`].
+///
+/// § The source must be able to resume at each of them. After a failover, a group that is ahead may have writes that
+/// the new primary never got.
+pub fn shake_hands(link: &Link, mut points: Vec<ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
+    let mut history = None;
+    loop {
+        let (connection, start, dialect) = ask_for_stream(link, points.pop().as_ref())?;
+        match &start {
+            Start::Stream(point)
+                if *history.get_or_insert_with(|| point.replication_id.clone()) != point.replication_id =>
+            {
+                return Err(LinkError::OtherShard);
+            }
+            Start::Stream(_) if !points.is_empty() => (),
+            Start::Stream(_) | Start::Snapshot(_) => return Ok((connection, start, dialect)),
+        }
+    }
+}
+
+fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
     let address = HostPort { host: link.source.host.clone(), port: link.source.port };
     let (mut connection, socket) =
         Connection::open_with_socket(&address, &access(link)?, REPLY_WAIT_MAX).map_err(advise)?;
-    check_kind(&mut connection)?;
+    match &link.job {
+        Job::Stream(stream, topology) if topology.followed().is_cluster => {
+            // § Another server's snapshot must not replace this shard's keys.
+            let (layout, known) = (Layout::read(&mut connection).map_err(advise)?, &topology.followed().nodes);
+            let is_known = layout.nodes.iter().any(|node| known.iter().any(|(id, _)| *id == node.id));
+            if !is_known || layout.own_key_slots != stream.key_slots {
+                return Err(LinkError::OtherShard);
+            }
+        }
+        Job::Whole | Job::Stream(..) | Job::Survey => check_kind(&mut connection)?,
+    }
     let dialect = json_dialect(&mut connection)?;
     let port = link.shared.config.announce().port.to_string();
     // Without `version`, which Redis does not know, Valkey 9 gives up at a hash field that expires.
@@ -103,7 +133,7 @@ fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {
 }
 
 /// As in Redis, TLS uses the node's own authorities and client certificate. § The cluster's password is never sent.
-fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
+pub fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
     let (config, given) = (&shared.config, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
     let connector = || {
         Connector::new(

@@ -6,24 +6,45 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
+
 use crate::client::ClientError;
-use crate::cluster::LinkStatus;
-use crate::group::{FollowSource, Group};
+use crate::cluster::{FollowSource, Followed, LinkStatus, Stream, Topology};
+use crate::group::Group;
 use crate::rdb::file::FileError;
+use crate::replication::{Delay, LinkReport, SURVEY_ID};
 use crate::server::Shared;
+use crate::task;
 use crate::tls::TlsError;
+use crate::transfer::layout::LayoutError;
 use crate::transfer::replay::ReplayError;
 use crate::transfer::survey::Sentinel;
 
 /// How often a thread that waits checks whether the link is still wanted, or has a new offset to acknowledge.
 pub const POLL: Duration = Duration::from_millis(10);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Finding out whether writes fit can take as long as applying them.
+const MEASURING_PAUSE: Duration = Duration::from_secs(1);
+const REASON_CHARS_MAX: usize = 1024;
+/// The batches of all links take at most this part of the working room, before they are copied.
+const WORKING_PART: usize = 16;
+const BATCH_BYTES_MIN: usize = 16 << 10;
 
-pub struct Link {
+pub(super) struct Link {
     pub shared: Arc<Shared>,
     pub group: Arc<Group>,
     pub source: FollowSource,
     pub generation: u64,
+    pub job: Job,
     pub is_ended: AtomicBool,
+}
+
+pub(super) enum Job {
+    /// All of one Redis goes into the only group, whose own state records the source.
+    Whole,
+    /// With the topology at the link's start. The link ends if a group is reset.
+    Stream(Stream, Arc<Topology>),
+    Survey,
 }
 
 /// Why a connection has ended.
@@ -34,6 +55,8 @@ pub enum LinkError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
+    Layout(#[from] LayoutError),
+    #[error(transparent)]
     Replay(#[from] ReplayError),
     #[error("{0}; set masterauth and masteruser, and repeat REPLICAOF")]
     Login(ClientError),
@@ -42,7 +65,7 @@ pub enum LinkError {
     #[error(transparent)]
     Sentinel(#[from] Sentinel),
     #[error(
-        "the source is a node of a Redis Cluster, which cannot be followed; stop its writers and run `kvorum import`"
+        "the source is a node of a Redis Cluster, so it has only some of the keys; send REPLICAOF NO ONE, and run `kvorum migrate`"
     )]
     Cluster,
     #[error("the source is a Kvorum node; add nodes to its cluster with --join, or copy it with `kvorum import`")]
@@ -54,19 +77,66 @@ pub enum LinkError {
     Failed(String),
     #[error("the cluster did not commit the source's writes")]
     Uncommitted,
+    #[error("the node is no longer the primary of this shard")]
+    OtherShard,
+    #[error("a group that did not follow has taken writes; send REPLICAOF NO ONE and FLUSHALL, and migrate again")]
+    Written,
 }
 
 impl Link {
     /// Once false, it stays false.
     pub fn is_wanted(&self) -> bool {
-        let is_over = !self.group.leads() || self.group.read_following(|state| state.generation) != self.generation;
+        let is_replaced = || self.group.read_following(|state| state.generation) != self.generation;
+        let is_over = !self.group.leads() || (matches!(self.job, Job::Whole) && is_replaced());
         !(self.is_ended.fetch_or(is_over, Relaxed) || is_over)
     }
 
     pub fn report(&self, report: impl FnOnce(&mut LinkStatus)) {
-        if self.is_wanted() {
+        if self.id().is_some() {
+            self.report_stream(|own| report(&mut own.status));
+        } else if self.is_wanted() {
             self.group.report_link(report);
         }
+    }
+
+    pub fn report_stream(&self, report: impl FnOnce(&mut LinkReport)) {
+        let Some(id) = self.id() else { return };
+        let mut links = self.shared.replication.settings.links.lock();
+        if self.is_wanted() {
+            report(links.entry(id).or_default());
+        }
+    }
+
+    pub fn id(&self) -> Option<u64> {
+        match &self.job {
+            Job::Whole => None,
+            Job::Stream(stream, _) => Some(stream.id),
+            Job::Survey => Some(SURVEY_ID),
+        }
+    }
+
+    /// The size of a batch, by the memory that the node has for its links.
+    pub fn batch_bytes_max(&self) -> usize {
+        let count = if let Job::Stream(_, topology) = &self.job { topology.followed().streams.len() } else { 1 };
+        (self.shared.replication.replicas.ledger().working_bytes() as usize / WORKING_PART / count).max(BATCH_BYTES_MIN)
+    }
+
+    /// Runs `work` on the group's worker. § A link's thread must not poll it, because timers panic there once the node
+    /// stops.
+    pub fn start<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> oneshot::Receiver<T> {
+        let (sender, result) = oneshot::channel();
+        task::spawn_on(&self.group.runtime, async move { drop(sender.send(work.await)) });
+        result
+    }
+
+    /// Blocks. § The record must still be that of this link's REPLICAOF.
+    pub fn change_followed(&self, known: &Followed, change: &dyn Fn(&mut Followed)) -> Result<(), LinkError> {
+        let (settings, next) = (self.shared.replication.settings.clone(), known.with(change));
+        let recording = async move { settings.record_followed(&next).await.is_ok() };
+        let is_changed = self.is_wanted()
+            && known.generation == self.generation
+            && self.start(recording).blocking_recv() == Ok(true);
+        is_changed.then_some(()).ok_or(LinkError::Uncommitted)
     }
 
     /// Logs each trouble once.
@@ -91,16 +161,34 @@ impl Link {
     }
 }
 
+pub fn pause_for(delay: Delay) -> Duration {
+    if delay == Delay::Memory { MEASURING_PAUSE } else { RETRY_PAUSE }
+}
+
 impl LinkError {
+    /// One line of bounded length.
+    pub fn reason(&self) -> String {
+        self.to_string().replace(char::is_control, " ").chars().take(REASON_CHARS_MAX).collect()
+    }
+
+    pub fn is_slot_move(&self) -> bool {
+        matches!(self, Self::Replay(ReplayError::SlotMove | ReplayError::Rdb(FileError::SlotImport)))
+    }
+
     /// § Another attempt would fail alike, and might make the source fork each time.
     pub fn is_lasting(&self) -> bool {
         match self {
             Self::Replay(ReplayError::Rdb(error)) => !matches!(error, FileError::Io(_) | FileError::Truncated { .. }),
             Self::Replay(error) => !matches!(error, ReplayError::Io(_) | ReplayError::CutOff),
-            Self::Cluster | Self::Kvorum | Self::Sentinel(_) | Self::Failed(_) => true,
-            Self::Client(_) | Self::Tls(_) | Self::Login(_) | Self::Psync(_) | Self::Detached | Self::Uncommitted => {
-                false
-            }
+            Self::Cluster | Self::Kvorum | Self::Sentinel(_) | Self::Failed(_) | Self::Written => true,
+            Self::Client(_)
+            | Self::Tls(_)
+            | Self::Login(_)
+            | Self::Psync(_)
+            | Self::Detached
+            | Self::Uncommitted
+            | Self::Layout(_)
+            | Self::OtherShard => false,
         }
     }
 }

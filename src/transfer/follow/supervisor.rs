@@ -1,4 +1,4 @@
-//! Keeps a link while this node leads a group that follows, and connects again whenever a connection ends.
+//! Keeps the links of the groups that this node leads, and connects again whenever a connection ends.
 
 use std::io::{self, BufReader};
 use std::sync::Arc;
@@ -9,15 +9,19 @@ use bytes::BytesMut;
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
-use super::applier::Applier;
+use super::applier::{Applier, Sink};
+use super::courier::Courier;
 use super::feed::Feed;
 use super::handshake::{Start, shake_hands};
-use super::link::{Link, LinkError};
+use super::intake::Intake;
+use super::link::{Job, Link, LinkError};
 use super::snapshot::check_snapshot;
 use super::spool::{BUFFER_BYTES, Spool};
-use crate::cluster::{LinkState, LinkStatus};
-use crate::group::{FollowFence, FollowOp};
+use super::surveyor::survey;
+use crate::cluster::{FollowSource, Followed, Halt, LinkState, LinkStatus};
+use crate::group::{FollowFence, FollowOp, Group};
 use crate::server::Shared;
+use crate::slot::KeySlot;
 use crate::task::{self, Spawn};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -25,46 +29,80 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// While connections end soon after the source has forked for them.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const HIDING_INTERVAL: Duration = Duration::from_millis(100);
-const REASON_CHARS_MAX: usize = 1024;
 
 /// Ends the link when it is dropped, as when the node stops.
 struct Held(Arc<Link>);
 
 /// Runs until aborted.
 pub async fn keep_link(shared: Arc<Shared>) {
-    let (mut changes, mut threads, mut held) = (shared.replication.routes.changes(), JoinSet::new(), None::<Held>);
+    let (mut changes, mut threads, mut held) =
+        (shared.replication.routes.changes(), JoinSet::new(), Vec::<Held>::new());
+    let mut tick = tokio::time::interval(HIDING_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        if !held.as_ref().is_some_and(|Held(link)| link.is_wanted()) {
-            held = shared.replication.replicas.led_groups().into_iter().find_map(|group| {
-                let (source, generation) =
-                    group.read_following(|state| Some((state.source.clone()?, state.generation)))?;
-                let link = Link { shared: shared.clone(), group, source, generation, is_ended: AtomicBool::new(false) };
-                Some(Held(Arc::new(link)))
-            });
-            if let Some(link) = held.as_ref().map(|Held(link)| link.clone()) {
-                threads.start(task::spawn_blocking(move || run(&link)).map(drop));
-            }
+        let mut groups = shared.replication.replicas.led_groups();
+        groups.retain(|group| group.is_following() || shared.replication.replicas.newest_topology().follows_streams());
+        let mut wanted: Vec<_> = groups.iter().flat_map(|group| links_of(&shared, group)).collect();
+        held.retain(|Held(link)| link.is_wanted() && wanted.extract_if(.., |other| is_same(link, other)).count() > 0);
+        for link in wanted.into_iter().map(Arc::new) {
+            held.push(Held(link.clone()));
+            threads.start(task::spawn_blocking(move || run(&link)).map(drop));
         }
         tokio::select! {
             _ = changes.changed() => (),
             Some(_) = threads.join_next() => (),
-            () = tokio::time::sleep(HIDING_INTERVAL), if held.is_some() => {
-                if let Some(Held(link)) = &held {
-                    link.group.hide_due_keys().await;
+            _ = tick.tick(), if !groups.is_empty() => {
+                for group in &groups {
+                    group.hide_due_keys().await;
                 }
             }
         }
     }
 }
 
-fn run(link: &Link) {
+/// The links that the group's leader holds: those of the streams that begin in its key slots. The survey goes with the
+/// first key slot.
+fn links_of(shared: &Arc<Shared>, group: &Arc<Group>) -> Vec<Link> {
+    let link = |source, generation, job| Link {
+        shared: shared.clone(),
+        group: group.clone(),
+        source,
+        generation,
+        job,
+        is_ended: AtomicBool::new(false),
+    };
+    let topology = shared.replication.replicas.newest_topology();
+    let Followed { source: Some(source), generation, streams, is_cluster, .. } = topology.followed() else {
+        return Vec::from_iter(
+            group.read_following(|state| Some(link(state.source.clone()?, state.generation, Job::Whole))),
+        );
+    };
+    let owns = |first: Option<KeySlot>| first.is_some_and(|first| topology.group_of(first.slot()) == group.id());
+    let own =
+        streams.iter().filter(|stream| stream.halt.is_none() && owns(stream.key_slots.iter().next())).map(|stream| {
+            let source =
+                FollowSource { host: stream.primary.host.clone(), port: stream.primary.port, ..source.clone() };
+            link(source, *generation, Job::Stream(stream.clone(), topology.clone()))
+        });
+    own.chain((*is_cluster && owns(KeySlot::new(0))).then(|| link(source.clone(), *generation, Job::Survey))).collect()
+}
+
+fn is_same(one: &Link, other: &Link) -> bool {
+    (one.id(), one.generation, &one.source) == (other.id(), other.generation, &other.source)
+        && !matches!((&one.job, &other.job), (Job::Stream(_, old), Job::Stream(_, new)) if old.slots() != new.slots())
+}
+
+fn run(link: &Arc<Link>) {
     link.report(|status| *status = LinkStatus::default());
     let mut pause = Duration::ZERO;
     while link.pause(pause).is_ok() {
         let (began, mut pause_max) = (Instant::now(), PAUSE_MAX);
         let Err(error) = connect_and_follow(link, &mut pause_max) else { continue };
-        let reason: String = error.to_string().replace(char::is_control, " ").chars().take(REASON_CHARS_MAX).collect();
-        if error.is_lasting() && log_stop(link, &reason) {
+        let reason = error.reason();
+        if error.is_lasting() && log_stop(link, &error) {
+            if error.is_slot_move() {
+                return tracing::info!("the source moves slots, so a shard is copied again afterwards");
+            }
             return tracing::error!(reason, "the link to Redis has stopped; remove the cause and repeat REPLICAOF");
         }
         link.report(|status| (status.state, status.lag_bytes) = (LinkState::Connecting, 0));
@@ -74,17 +112,27 @@ fn run(link: &Link) {
     tracing::info!("this node no longer holds the link to Redis");
 }
 
-fn connect_and_follow(link: &Link, pause_max: &mut Duration) -> Result<(), LinkError> {
-    let known = link.group.read_following(Clone::clone);
-    if known.generation != link.generation {
-        return Err(LinkError::Uncommitted);
-    } else if let Some(failure) = known.failure {
-        return Err(LinkError::Failed(failure));
-    }
-    let (connection, start, dialect) = shake_hands(link, known.resume_point())?;
+fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), LinkError> {
+    let (points, sink) = match &link.job {
+        Job::Survey => return survey(link),
+        Job::Stream(stream, topology) => {
+            Courier::find(link, stream, topology).map(|courier| (courier.points(), Sink::Groups(courier)))?
+        }
+        Job::Whole => {
+            let known = link.group.read_following(Clone::clone);
+            if known.generation != link.generation {
+                return Err(LinkError::Uncommitted);
+            } else if let Some(failure) = known.failure {
+                return Err(LinkError::Failed(failure));
+            }
+            (Vec::from_iter(known.resume_point().cloned()), Sink::Group { version: known.version })
+        }
+    };
+    let (connection, start, dialect) = shake_hands(link, points)?;
     let config = &link.shared.config;
     let spool = Spool::new(config.data_dir.clone(), config.disk_free_min.0);
-    let mut feed = BufReader::with_capacity(BUFFER_BYTES, Feed::new(link, connection, &spool));
+    let mut feed =
+        BufReader::with_capacity(BUFFER_BYTES.min(link.batch_bytes_max()), Feed::new(link, connection, &spool));
     if matches!(start, Start::Snapshot(_)) {
         *pause_max = SNAPSHOT_PAUSE_MAX;
         // § The old keys stay until the new snapshot is here, whole and fit to be loaded.
@@ -93,7 +141,7 @@ fn connect_and_follow(link: &Link, pause_max: &mut Duration) -> Result<(), LinkE
     feed.get_mut().is_streaming = true;
     std::thread::scope(|scope| {
         let apply = || {
-            let applied = Applier::new(link, &spool, known.version).run(start, dialect);
+            let applied = Applier::new(link, &spool, &Intake::new(link, &spool), sink).run(start, dialect);
             spool.close();
             applied
         };
@@ -107,8 +155,17 @@ fn connect_and_follow(link: &Link, pause_max: &mut Duration) -> Result<(), LinkE
     })
 }
 
-fn log_stop(link: &Link, reason: &str) -> bool {
-    let (group, op) = (link.group.clone(), FollowOp::Stop(reason.to_owned()));
+fn log_stop(link: &Link, error: &LinkError) -> bool {
+    if let Some(id) = link.id() {
+        let halt = if error.is_slot_move() { Halt::Void } else { Halt::Stopped(error.reason()) };
+        let topology = || link.shared.replication.replicas.newest_topology();
+        // Other links may change the record at the same time, and a new connection might make the source fork.
+        while link.change_followed(topology().followed(), &|next| next.halt(id, &halt)).is_err()
+            && link.pause(PAUSE_MIN).is_ok()
+        {}
+        return true;
+    }
+    let (group, op) = (link.group.clone(), FollowOp::Stop(error.reason()));
     let fence = FollowFence::Link { version: group.read_following(|state| state.version), has_transaction: false };
     let (runtime, logged) =
         (&link.group.runtime, async move { group.submit_following(BytesMut::new(), op, fence).await });
@@ -118,5 +175,6 @@ fn log_stop(link: &Link, reason: &str) -> bool {
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.is_ended.store(true, Relaxed);
+        self.0.id().and_then(|id| self.0.shared.replication.settings.links.lock().remove(&id));
     }
 }

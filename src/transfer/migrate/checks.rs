@@ -16,6 +16,9 @@ use crate::transfer::survey::databases;
 
 /// A busy source fills a smaller backlog during one failover of the cluster.
 const BACKLOG_BYTES_ADVISED: u64 = 64 << 20;
+/// Valkey reports a `redis_version` too.
+const NEWEST_TRIED: [(&str, &str, [u32; 2]); 2] =
+    [("Valkey", "valkey_version", [9, 1]), ("Redis", "redis_version", [8, 8])];
 /// Redis applies these settings to new time series, but replicates only the commands.
 const SERIES_DEFAULTS: [(&str, &str); 5] = [
     ("ts-compaction-policy", ""),
@@ -28,9 +31,11 @@ const SERIES_DEFAULTS: [(&str, &str); 5] = [
 /// Checks that the cluster can follow the source. It takes a connection of its own, because a server that only imitates
 /// Redis may answer the probe of PSYNC with a snapshot.
 pub fn check_source(mut source: Connection, info: &Info) -> Result<(), MigrateError> {
-    check_kind(&mut source)?;
+    if !info.is_cluster() {
+        check_kind(&mut source)?;
+    }
     let version = info.field("redis_version").ok_or(MigrateError::Info("redis_version"))?;
-    let is_before = |release: [u32; 2]| version.split('.').map(|number| number.parse().unwrap_or(0)).lt(release);
+    let is_before = |release: [u32; 2]| release_of(version).lt(release);
     if is_before([6, 2]) {
         return Err(MigrateError::Old);
     } else if info.field("role").ok_or(MigrateError::Info("role"))? != "master" {
@@ -45,6 +50,7 @@ pub fn check_source(mut source: Connection, info: &Info) -> Result<(), MigrateEr
         return Err(LinkError::Psync(refusal).into());
     }
     say(&format!("{} has {} in {}.", source.address, keys(info.key_count()), HumanBytes(info.number("used_memory")?)));
+    newer_release(info).iter().for_each(|warning| say(warning));
     if info.number("repl_backlog_size")? < BACKLOG_BYTES_ADVISED {
         say("Its repl-backlog-size is below 64mb, so a short break in the link may start the copy anew.");
     }
@@ -54,6 +60,20 @@ pub fn check_source(mut source: Connection, info: &Info) -> Result<(), MigrateEr
         }
     }
     Ok(())
+}
+
+fn release_of(version: &str) -> impl Iterator<Item = u32> {
+    version.split('.').take(2).map(|number| number.parse().unwrap_or(0))
+}
+
+fn newer_release(info: &Info) -> Option<String> {
+    let (name, version, [major, minor]) =
+        NEWEST_TRIED.into_iter().find_map(|(name, field, tried)| Some((name, info.field(field)?, tried)))?;
+    release_of(version).gt([major, minor]).then(|| {
+        format!(
+            "It is newer than {name} {major}.{minor}, and may have writes that Kvorum lacks. Those stop the migration."
+        )
+    })
 }
 
 /// Checks that the source can be made to refuse writes, and will stay so.
@@ -90,9 +110,26 @@ pub fn setting_value(reply: Frame) -> Option<String> {
 
 /// Sends a command with malformed arguments, which has no effect. Returns the error if the command itself is forbidden
 /// or hidden.
-fn refusal_of(source: &mut Connection, probe: &[&[u8]]) -> Option<ClientError> {
+pub fn refusal_of(source: &mut Connection, probe: &[&[u8]]) -> Option<ClientError> {
     let is_refusal = |message: &str| message.starts_with("NOPERM") || message.starts_with("ERR unknown");
     let Err(ClientError::Refused { message, .. }) = source.call(probe) else { return None };
     // Redis repeats the arguments, which would only confuse.
     is_refusal(&message).then(|| source.refused(message.split(", with args").next().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_release_beyond_those_tried_gets_a_warning() {
+        for (info, is_newer) in [
+            ("redis_version:8.8.3", false),
+            ("redis_version:8.10.0", true),
+            ("redis_version:7.2.4\nvalkey_version:9.1.9", false),
+            ("redis_version:7.2.4\nvalkey_version:9.2.0", true),
+        ] {
+            assert_eq!(newer_release(&Info(info.to_owned())).is_some(), is_newer, "{info}");
+        }
+    }
 }

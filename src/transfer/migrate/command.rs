@@ -1,7 +1,6 @@
 //! The steps of `kvorum migrate`: check, copy, compare, ask, cut over.
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
 
 use clap::Args;
 
@@ -11,27 +10,26 @@ use super::cut_over::{Counts, cut_over, finish, is_retired};
 use super::differences::list_differences;
 use super::error::MigrateError;
 use super::failure::{Attempt, NOT_CUT_OVER};
-use super::sides::{Info, Sides};
+use super::shards_cut_over;
+use super::sides::{Info, REPLY_WAIT_MAX, Sides};
 use crate::client::{Access, AccessFlags, Connection, progress, say};
 use crate::config::HostPort;
 use crate::replication::FollowError;
 use crate::transfer::check::Existing;
 use crate::transfer::error::TransferError;
 use crate::transfer::indexes::FoundIndexes;
+use crate::transfer::layout::{SourceCluster, recorded};
 use crate::transfer::source::SourceLogin;
 use crate::transfer::target::Target;
 use crate::transfer::url::SourceUrl;
 
-const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
-
 #[derive(Debug, Args)]
 pub struct MigrateFlags {
     #[arg(value_name = "SOURCE")]
-    #[arg(
-        help = "The primary to move, as this machine and all nodes reach it: redis[s]://[[USER]:PASSWORD@]HOST[:PORT]"
-    )]
+    #[arg(help = "The primary to move, or any node of a Redis Cluster, as this machine and all nodes reach it: \
+                redis[s]://[[USER]:PASSWORD@]HOST[:PORT]")]
     url: String,
-    /// Client address of any node of the cluster, which must be empty and have one group.
+    /// Client address of any node of the cluster, which must be empty.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
     /// Cut over without asking. Otherwise the command asks on a terminal, and elsewhere leaves the cluster following.
@@ -61,7 +59,7 @@ fn connect(flags: &MigrateFlags, access: &Access) -> Result<(Sides, Access), Mig
     }
     let (login, cluster) = (flags.login.access(&url)?, Target::connect(&flags.node, access)?);
     let source = Connection::open(&url.address, &login, REPLY_WAIT_MAX)?;
-    Ok((Sides { source, cluster, cluster_user: access.user.clone() }, login))
+    Ok((Sides { source, cluster, shards: None, cluster_user: access.user.clone() }, login))
 }
 
 fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut Attempt) -> Result<String, MigrateError> {
@@ -69,11 +67,31 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
     if is_retired(&info) {
         return finish(sides, &info);
     }
-    let connect = || Connection::open(&address, login, REPLY_WAIT_MAX);
-    attempt.is_watched = is_watched(&mut sides.source)?;
-    check_source(connect()?, &info)?;
-    let is_new = check_cluster(sides, &info)?;
-    if is_new && let Err(obstacle) = check_cut_over(&mut sides.source) {
+    let connect = |address| Connection::open(address, login, REPLY_WAIT_MAX);
+    let (infos, layout) = if info.is_cluster() {
+        sides.shards = Some(SourceCluster::new(address.clone(), login.clone()));
+        sides.await_marks(None).map(|marks| (marks.infos, Some(marks.layout)))?
+    } else {
+        (vec![info], None)
+    };
+    let key_count = infos.iter().map(Info::key_count).sum();
+    // The primaries come first.
+    let addresses: Vec<_> =
+        layout.iter().flat_map(|layout| &layout.nodes).map(|node| &node.address).chain([&address]).collect();
+    if let Some(layout) = layout.as_ref().filter(|layout| shards_cut_over::has_begun(sides, layout)) {
+        if !check_cluster(sides, &[], &addresses)? {
+            start_following(sides, login)?;
+        }
+        return shards_cut_over::finish(sides, layout, key_count);
+    }
+    attempt.is_watched = layout.is_none() && is_watched(&mut sides.source)?;
+    addresses.iter().zip(&infos).try_for_each(|(address, info)| check_source(connect(address)?, info))?;
+    let is_new = check_cluster(sides, &infos, &addresses)?;
+    let mut check = || match &layout {
+        Some(layout) => shards_cut_over::check_nodes(sides, layout),
+        None => check_cut_over(&mut sides.source),
+    };
+    if is_new && let Err(obstacle) = check() {
         if flags.yes {
             return Err(obstacle);
         }
@@ -81,15 +99,17 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
     }
     start_following(sides, login)?;
     attempt.has_started_following = is_new;
-    sides.catch_up(&progress::bar(Some(info.key_count())))?;
+    sides.catch_up(&progress::bar(Some(key_count)))?;
     say("The cluster has copied the source, and follows its writes.");
     // Redis's snapshot has its indexes in a form that Kvorum does not read. Later changes come with the writes.
     let mut indexes = FoundIndexes::default();
+    sides.turn_to_first()?;
     indexes.read_from(&mut sides.source)?;
     indexes.create(Existing::Keep, &mut sides.cluster)?.lines().for_each(say);
     if !flags.skip_comparison {
         say(&compare(sides)?.to_string());
     }
+    sides.turn_to_first()?;
     list_differences(sides)?.lines().for_each(say);
     if !flags.yes && !is_confirmed() {
         let way_back = attempt.way_back(&flags.node);
@@ -97,18 +117,27 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
             "The cluster goes on following. To cut over, run this command again with --yes.\n{way_back}\n"
         ));
     }
+    let counts = if flags.skip_comparison { Counts::Ignored } else { Counts::Compared };
+    if layout.is_some() {
+        return shards_cut_over::cut_over(sides, counts);
+    }
     // The source may have closed the connection while the question stood.
-    sides.source = connect()?;
-    cut_over(sides, if flags.skip_comparison { Counts::Ignored } else { Counts::Compared })
+    sides.source = connect(&address)?;
+    cut_over(sides, counts)
 }
 
 /// Returns whether the cluster has yet to follow the source.
-fn check_cluster(sides: &mut Sides, info: &Info) -> Result<bool, MigrateError> {
-    let (status, HostPort { host, port }) = (sides.status()?, &sides.source.address);
+fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> Result<bool, MigrateError> {
+    let status = sides.status()?;
+    let is_source = |text: &str| addresses.iter().any(|address| recorded(address).to_string() == text);
+    let has_shard = status.streams.iter().any(|stream| is_source(&stream.primary));
     let limits = status.nodes.iter().filter_map(|node| Some(node.memory?.max_bytes)).filter(|bytes| *bytes > 0);
-    let needed = info.number("used_memory_dataset")?;
+    let total: u64 = infos.iter().map(|info| info.number("used_memory_dataset")).sum::<Result<_, _>>()?;
+    // The meta group is listed too.
+    let (groups, nodes) = (status.groups.len().max(2) as u64 - 1, status.nodes.len().max(1) as u64);
+    let needed = total / groups * (groups * u64::from(status.replicas)).div_ceil(nodes).clamp(1, groups);
     match (status.following, limits.min()) {
-        (Some(other), _) if (&other.host, other.port) != (host, *port) => {
+        (Some(other), _) if !has_shard && !is_source(&format!("{}:{}", other.host, other.port)) => {
             Err(MigrateError::OtherSource(format!("{}:{}", other.host, other.port)))
         }
         (None, Some(limit)) if needed > limit => Err(MigrateError::Room { needed, limit }),
@@ -120,7 +149,8 @@ fn start_following(sides: &mut Sides, login: &Access) -> Result<(), MigrateError
     let HostPort { host, port } = sides.source.address.clone();
     let (user, password) = (login.user.clone().unwrap_or_default(), login.password.clone().unwrap_or_default());
     let tls = if login.tls.is_on() { "yes" } else { "no" };
-    match sides.ask_cluster("REPLICAOF", &[&host, &port.to_string(), "AUTH", &user, &password.0, "TLS", tls]) {
+    let words = [&host, &port.to_string(), "AUTH", &user, &password.0, "TLS", tls, "CLUSTER"];
+    match sides.ask_cluster("REPLICAOF", &words[..words.len() - usize::from(sides.shards.is_none())]) {
         Err(MigrateError::Transfer(TransferError::CommandRefused { message, .. }))
             if message.ends_with(&FollowError::NotEmpty.to_string()) =>
         {

@@ -11,8 +11,9 @@ use indicatif::{HumanCount, ProgressBar};
 
 use super::digest::{digest, is_limiter_state};
 use super::error::MigrateError;
+use super::shards::Reached;
 use super::sides::Sides;
-use crate::client::progress;
+use crate::client::{ClientError, progress};
 use crate::clock::Timestamp;
 use crate::protocol::{Frame, encode_command};
 use crate::transfer::error::{TransferError, keys};
@@ -44,9 +45,40 @@ struct Comparison<'a> {
 /// A key's digest and its expiry time. `None` if the key is missing, about to expire, or a rate limiter.
 type View = Option<(Option<u64>, Option<i64>)>;
 
+/// Compares a Redis Cluster shard by shard. A shard that fails over or moves slots meanwhile is compared again.
 pub fn compare(sides: &mut Sides) -> Result<Compared, MigrateError> {
+    if sides.shards.is_none() {
+        return compare_server(sides);
+    }
+    let (mut done, mut failed) = (Vec::<(u64, Compared)>::new(), None);
+    loop {
+        let Reached { marks, streams, .. } = sides.reach_shards(&ProgressBar::hidden(), None)?;
+        let histories: Vec<_> = streams.iter().map(|stream| (stream.id, stream.replication_id.clone())).collect();
+        if let Some((error, _)) = failed.take().filter(|(_, before)| *before == histories) {
+            return Err(error);
+        }
+        done.retain(|(id, _)| streams.iter().any(|stream| stream.id == *id));
+        let Some(next) = streams.iter().position(|stream| done.iter().all(|(id, _)| *id != stream.id)) else {
+            let sum = |part: fn(&Compared) -> u64| done.iter().map(|(_, tally)| part(tally)).sum();
+            return Ok(Compared {
+                equal: sum(|tally| tally.equal),
+                changing: sum(|tally| tally.changing),
+                large: sum(|tally| tally.large),
+            });
+        };
+        match sides.turn_to(&marks.layout.nodes[next]).and_then(|()| compare_server(sides)) {
+            Ok(tally) => done.push((streams[next].id, tally)),
+            Err(error) => failed = Some((error, histories)),
+        }
+    }
+}
+
+fn compare_server(sides: &mut Sides) -> Result<Compared, MigrateError> {
     let bar = progress::bar(Some(sides.info()?.key_count())).with_message("comparing");
-    let has_exact_times = sides.source.try_call(&[b"PEXPIRETIME", b""])?.is_some();
+    let has_exact_times = match sides.source.call(&[b"PEXPIRETIME", b""]) {
+        Err(ClientError::Refused { message, .. }) => message.starts_with("MOVED"),
+        reply => reply.map(|_| true)?,
+    };
     let mut comparison = Comparison { sides, database: 0, has_exact_times, tally: Compared::default() };
     for database in databases(&mut comparison.sides.source)? {
         comparison.database = database;

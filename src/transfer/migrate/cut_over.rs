@@ -19,14 +19,15 @@ use super::sides::{Info, Sides};
 use crate::client::ClientError;
 use crate::cluster::{FollowStatus, LinkState};
 
-const PAUSE: Duration = Duration::from_secs(5);
+pub const PAUSE: Duration = Duration::from_secs(5);
 /// The writers are held once the cluster lags by less than this, or has tried for that so many times.
 const LAG_MAX: Duration = Duration::from_millis(200);
 const APPROACHES_MAX: usize = 20;
 const POLL: Duration = Duration::from_millis(1);
 /// The source pings its replicas also during a pause. Every write is longer.
 const PING_BYTES: u64 = 14;
-const DONE: &str = "The cluster takes writes, and the source refuses them. Point the applications at the cluster.\n";
+pub const DONE: &str =
+    "The cluster takes writes, and the source refuses them. Point the applications at the cluster.\n";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Counts {
@@ -42,13 +43,7 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
     if is_watched(&mut sides.source)? {
         return Err(MigrateError::Sentinels);
     }
-    for _ in 0..APPROACHES_MAX {
-        let began = Instant::now();
-        sides.catch_up(&ProgressBar::hidden())?;
-        if began.elapsed() < LAG_MAX {
-            break;
-        }
-    }
+    approach(sides)?;
     let began = Instant::now();
     sides.source.request(&["CLIENT", "PAUSE", &PAUSE.as_millis().to_string(), "WRITE"])?;
     let switched = await_last_write(sides, counts, began + PAUSE).and_then(|following| switch(sides, &following));
@@ -56,6 +51,18 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
     let _ = sides.source.request(&["CLIENT", "UNPAUSE"]);
     let (held_ms, after_restart) = (began.elapsed().as_millis(), switched?);
     Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{after_restart}"))
+}
+
+/// Catches up until that is quick.
+pub fn approach(sides: &mut Sides) -> Result<(), MigrateError> {
+    for _ in 0..APPROACHES_MAX {
+        let began = Instant::now();
+        sides.catch_up(&ProgressBar::hidden())?;
+        if began.elapsed() < LAG_MAX {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Completes a cut-over that was interrupted after the source had retired. § Each remaining step is repeated, because
@@ -77,7 +84,9 @@ fn await_last_write(sides: &mut Sides, counts: Counts, deadline: Instant) -> Res
     while Instant::now() < deadline {
         let (following, info) = (sides.following()?, sides.info()?);
         if following.link.state == LinkState::Connected && has_all_writes(&info, &following)? {
-            let (theirs, ours) = (info.key_count(), following.key_count);
+            // Several groups' counts are not read at the same instant as the offset.
+            let theirs = info.key_count();
+            let ours = if theirs == following.key_count { theirs } else { sides.following()?.key_count };
             let differs = counts == Counts::Compared && theirs != ours;
             return if differs { Err(MigrateError::Counts { theirs, ours }) } else { Ok(following) };
         }
@@ -129,6 +138,6 @@ fn keep_retired(sides: &mut Sides) -> &'static str {
     }
 }
 
-fn halfway(error: impl Into<MigrateError>) -> MigrateError {
+pub fn halfway(error: impl Into<MigrateError>) -> MigrateError {
     MigrateError::Halfway(Box::new(error.into()))
 }

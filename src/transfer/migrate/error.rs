@@ -6,6 +6,7 @@ use crate::client::ClientError;
 use crate::rdb::file::shown_key;
 use crate::transfer::error::TransferError;
 use crate::transfer::follow::LinkError;
+use crate::transfer::layout::LayoutError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
@@ -15,6 +16,15 @@ pub enum MigrateError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Source(#[from] LinkError),
+    #[error(transparent)]
+    Layout(#[from] LayoutError),
+    #[error("every node of the source has to be retired, but {0}; bring it back, or remove it with CLUSTER FORGET")]
+    Unreachable(ClientError),
+    #[error(
+        "nodes of the source were retired in a cut-over that this cluster has not finished; to migrate again, set \
+         min-replicas-to-write back on each of them first"
+    )]
+    RetiredShards,
     #[error("a migration takes all databases; leave the number out of the address")]
     OneDatabase,
     #[error("the source's INFO has no {0}; copy it with `kvorum import` instead")]
@@ -32,7 +42,8 @@ pub enum MigrateError {
     Forbidden { command: &'static str, refusal: ClientError },
     #[error(
         "the cluster has keys or functions, and the source takes writes; neither was changed.\nIf they were cut over \
-         before, the source has forgotten that in a restart: send it REPLICAOF 127.0.0.1 0. Otherwise, if the cluster's \
+         before, the source has forgotten that in a restart: send it REPLICAOF 127.0.0.1 0, or set \
+         min-replicas-to-write 1000 on each node of a Redis Cluster. Otherwise, if the cluster's \
          data may be deleted, send FLUSHALL and FUNCTION FLUSH to the cluster, and run this command again."
     )]
     NotEmpty,

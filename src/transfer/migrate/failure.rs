@@ -16,6 +16,9 @@ const ONLY_COPY: &str = "If the source has died, the cluster may hold the only c
 const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
                        instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE and CONFIG \
                        REWRITE to the source.";
+const HALFWAY_SHARDS: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go \
+                              back instead, check that the cluster's ROLE is still slave, and on each node of the source \
+                              set min-replicas-to-write back and send CONFIG REWRITE.";
 const SENTINELS: &str = "The source's Sentinels remember the cluster as a replica. Once it no longer follows, run \
                          SENTINEL RESET on each of them.";
 
@@ -32,16 +35,23 @@ impl Attempt {
     /// Undoes a copy that has failed, and returns the message for the operator.
     pub fn fail(&self, error: &MigrateError, sides: &mut Sides, node: &HostPort) -> String {
         if let MigrateError::Halfway(_) = error {
-            return format!("{error}\n{HALFWAY}");
-        } else if matches!(error, MigrateError::Retired | MigrateError::OtherSource(_) | MigrateError::NotEmpty) {
+            return format!("{error}\n{}", if sides.shards.is_some() { HALFWAY_SHARDS } else { HALFWAY });
+        } else if matches!(
+            error,
+            MigrateError::Retired | MigrateError::RetiredShards | MigrateError::OtherSource(_) | MigrateError::NotEmpty
+        ) {
             return error.to_string();
         }
         // Asking a cluster that is down would take another minute.
         let is_down = matches!(error, MigrateError::Transfer(TransferError::Unavailable(_)));
         let status = if is_down { None } else { sides.status().ok() };
+        // § A snapshot may be missing while other shards, or an earlier copy, are whole.
+        let has_streams = sides.shards.is_some() || status.as_ref().is_some_and(|status| !status.streams.is_empty());
+        let should_undo =
+            |following: &FollowStatus| self.should_undo(error, following) && !(has_streams && following.key_count > 0);
         let cluster = match status.map(|status| status.following) {
             Some(None) => return format!("{error}\n{NOT_CUT_OVER}"),
-            Some(Some(following)) if self.should_undo(error, &following) && stop_following(sides) => format!(
+            Some(Some(following)) if should_undo(&following) && stop_following(sides) => format!(
                 "The cluster no longer follows, and is empty again. Remove the cause and run this command again, or stop \
                  the source's writers and run `kvorum import`, whose --skip-unsupported leaves out the keys that Kvorum \
                  cannot store.{}",

@@ -3,7 +3,8 @@
 //!
 //! `command` has the steps, and `sides` the connections to both servers. `checks` looks for obstacles beforehand.
 //! `compare` checks the copy by the `digest` of each value, `differences` lists what is not copied, and `cut_over`
-//! hands the writes over. `failure` cleans up after an error.
+//! hands the writes over. `failure` cleans up after an error. `shards` and `shards_cut_over` have what differs for a
+//! Redis Cluster.
 
 mod checks;
 mod command;
@@ -13,6 +14,8 @@ mod differences;
 mod digest;
 mod error;
 mod failure;
+mod shards;
+mod shards_cut_over;
 mod sides;
 
 pub use command::{MigrateFlags, migrate};

@@ -9,14 +9,19 @@ use crate::client::Connection;
 use crate::cluster::{ClusterStatus, FollowStatus, LinkState};
 use crate::protocol::Frame;
 use crate::transfer::error::{TransferError, keys};
+use crate::transfer::layout::SourceCluster;
 use crate::transfer::target::Target;
 
+pub const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// For so long the link may be in trouble, as during a failover.
 const TROUBLE_MAX: Duration = Duration::from_secs(15);
-const POLL_MAX: Duration = Duration::from_millis(100);
+pub const POLL_MAX: Duration = Duration::from_millis(100);
 
 pub struct Sides {
+    /// Of a Redis Cluster, the node at hand.
     pub source: Connection,
+    /// `None` unless the source is a Redis Cluster.
+    pub shards: Option<SourceCluster>,
     pub cluster: Target,
     /// The ACL user as whom the command logs in to the cluster, unless that is the default user.
     pub cluster_user: Option<String>,
@@ -44,19 +49,17 @@ impl Sides {
 
     /// Fails if the link has stopped.
     pub fn following(&mut self) -> Result<FollowStatus, MigrateError> {
-        match self.status()?.following.ok_or(MigrateError::NotFollowing)? {
-            FollowStatus { link, .. } if link.state == LinkState::Stopped => {
-                Err(MigrateError::Link(link.trouble.unwrap_or_default()))
-            }
-            following => Ok(following),
-        }
+        running(self.status()?.following)
     }
 
     /// Waits until the cluster has all that the source had at the call. `bar` counts keys.
     pub fn catch_up(&mut self, bar: &ProgressBar) -> Result<(), MigrateError> {
+        if self.shards.is_some() {
+            return self.reach_shards(bar, None).map(drop);
+        }
         let (began, mut well_at, mut info) = (Instant::now(), Instant::now(), self.info()?);
         loop {
-            let FollowStatus { replication_id, offset, key_count, link, .. } = match self.following() {
+            let following = match self.following() {
                 // A node that has just started may not know better until there is a leader.
                 Err(MigrateError::NotFollowing) if well_at.elapsed() < TROUBLE_MAX => {
                     self.rest(POLL_MAX)?;
@@ -64,6 +67,8 @@ impl Sides {
                 }
                 following => following?,
             };
+            show_progress(bar, &following);
+            let FollowStatus { replication_id, offset, link, .. } = following;
             let mut trouble = link.trouble;
             if link.state == LinkState::Connected {
                 if info.field("master_replid") != Some(&replication_id) {
@@ -79,8 +84,6 @@ impl Sides {
                 Some(_) => (),
                 None => well_at = Instant::now(),
             }
-            bar.set_position(key_count);
-            bar.set_message(format!("copied {}, {} to apply", keys(key_count), HumanBytes(link.lag_bytes)));
             self.rest(POLL_MAX.min(began.elapsed() / 4))?;
         }
     }
@@ -92,6 +95,21 @@ impl Sides {
     }
 }
 
+/// Fails if a link has stopped.
+pub fn running(following: Option<FollowStatus>) -> Result<FollowStatus, MigrateError> {
+    match following.ok_or(MigrateError::NotFollowing)? {
+        FollowStatus { link, .. } if link.state == LinkState::Stopped => {
+            Err(MigrateError::Link(link.trouble.unwrap_or_default()))
+        }
+        following => Ok(following),
+    }
+}
+
+pub fn show_progress(bar: &ProgressBar, FollowStatus { key_count, link, .. }: &FollowStatus) {
+    bar.set_position(*key_count);
+    bar.set_message(format!("copied {}, {} to apply", keys(*key_count), HumanBytes(link.lag_bytes)));
+}
+
 impl Info {
     pub fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
@@ -99,6 +117,10 @@ impl Info {
 
     pub fn number(&self, name: &'static str) -> Result<u64, MigrateError> {
         self.field(name).and_then(|text| text.parse().ok()).ok_or(MigrateError::Info(name))
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.field("cluster_enabled") == Some("1") && self.field("kvorum_version").is_none()
     }
 
     pub fn offset(&self) -> Result<u64, MigrateError> {

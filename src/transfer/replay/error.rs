@@ -31,6 +31,10 @@ pub enum ReplayError {
     Database(u64),
     #[error("Kvorum cannot keep {0}; `kvorum import --dry-run` from the server lists all such rules")]
     LostRule(String),
+    #[error("{0} reaches several key slots, which needs a cluster with one group")]
+    AcrossSlots(String),
+    #[error("the source is moving slots")]
+    SlotMove,
 }
 
 impl ReplayError {

@@ -2,6 +2,7 @@
 //!
 //! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, `libraries` follows
 //! FUNCTION, and `indexes` follows FT.CREATE and its relatives. `json` translates the writes of other JSON modules.
+//! `share` divides commands among groups.
 //! § The ops are right only for a keyspace whose expiry is suspended, and a command is never skipped for being unknown.
 
 mod error;
@@ -11,6 +12,7 @@ mod indexes;
 mod json;
 mod libraries;
 mod reader;
+mod share;
 mod writes;
 
 pub use error::ReplayError;
@@ -20,4 +22,5 @@ pub(crate) use indexes::IndexStep;
 pub(crate) use json::JsonDialect;
 pub use libraries::{LibraryStep, Sources};
 pub use reader::CommandReader;
+pub use share::Share;
 pub use writes::Writes;

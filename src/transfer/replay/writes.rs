@@ -1,4 +1,6 @@
-//! Turns Redis's commands, and the keys of its snapshot, into the ops of a group that has all slots. Hot path.
+//! Turns Redis's commands, and the keys of its snapshot, into ops. Hot path.
+
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
@@ -6,9 +8,11 @@ use super::error::ReplayError;
 use super::indexes::IndexStep;
 use super::json::JsonDialect;
 use super::libraries::LibraryStep;
+use super::share::Share;
 use crate::clock::Timestamp;
 use crate::command::op::{self, BODY_BYTES_MAX, OpWriter};
 use crate::command::{self, ChannelKind, NodeCommand, OpCode, Row, Run, Target, WireError, parse_integer, table};
+use crate::group::plan_flush_of;
 use crate::keyspace::{DATABASE_COUNT, NOTHING_DUE};
 use crate::protocol::{Args, IntegerText, OwnedArgs};
 use crate::rdb::file::StoredKey;
@@ -32,6 +36,9 @@ pub struct Writes {
     /// As the last SELECT has left it.
     pub database: u64,
     pub(crate) dialect: JsonDialect,
+    /// `None` for a whole Redis and a group that has all slots.
+    pub share: Option<Arc<Share>>,
+    pub bytes_max: usize,
     /// The highest feature level that the ops may have.
     level: u16,
     command_count: usize,
@@ -40,19 +47,20 @@ pub struct Writes {
 
 impl Writes {
     pub fn new(level: u16) -> Self {
-        Self { level, ..Self::default() }
+        Self { level, bytes_max: BATCH_BYTES_MAX, ..Self::default() }
     }
 
     pub fn is_full(&self) -> bool {
         self.command_count >= BATCH_COMMANDS_MAX
-            || self.bytes >= BATCH_BYTES_MAX
+            || self.bytes >= self.bytes_max
             || !self.library_steps.is_empty()
             || !self.index_steps.is_empty()
     }
 
     /// Returns the batch, and begins the next one.
     pub fn take(&mut self) -> Self {
-        std::mem::replace(self, Self { database: self.database, dialect: self.dialect, ..Self::new(self.level) })
+        let Self { database, dialect, level, bytes_max, .. } = *self;
+        std::mem::replace(self, Self { database, dialect, bytes_max, share: self.share.clone(), ..Self::new(level) })
     }
 
     /// Adds all of the commands or none. Only Redis 6.2 sends expiry times that count from `now`.
@@ -79,8 +87,11 @@ impl Writes {
         key: &StoredKey,
         mut empty: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
+        if self.is_foreign(KeySlot::of_key(&key.name)) {
+            return Ok(());
+        }
         // § Without the rule, the later writes to its source would not reach its destination.
-        if let Some(rule) = lost_rules(key, RuleReach::of_cluster(1, self.level)).into_iter().next() {
+        if let Some(rule) = lost_rules(key, RuleReach::of_cluster(self.group_count(), self.level)).into_iter().next() {
             return Err(ReplayError::LostRule(rule.text).into());
         }
         self.database = key.database;
@@ -108,7 +119,9 @@ impl Writes {
     }
 
     fn add_translated(&mut self, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
-        if let Some(step) = IndexStep::of(args) {
+        if self.share.as_ref().is_some_and(|share| share.is_move(args)) {
+            return Err(ReplayError::SlotMove);
+        } else if let Some(step) = IndexStep::of(args) {
             self.index_steps.push(step);
             return Ok(());
         }
@@ -134,13 +147,16 @@ impl Writes {
                 let trimmed = without_trim_limit(row, args);
                 let args = &trimmed.as_ref().map_or(*args, OwnedArgs::args);
                 let target = target_of(row, args).map_err(|error| ReplayError::failed(row.name, error))?;
-                let code = target.code().expect("a write has an op code");
-                self.encode(row, code, target.key_slot, |op| target.plan(args, now, op))?;
+                let Some(share) = self.share.as_ref().filter(|_| target.is_joint && self.group_count() > 1) else {
+                    return self.add_write(target, args, now);
+                };
+                for part in share.divide(row, args)? {
+                    let target = target_of(row, &part.args()).map_err(|error| ReplayError::failed(row.name, error))?;
+                    self.add_write(target, &part.args(), now)?;
+                }
             }
-            Run::Node(NodeCommand::Flushall) => {
-                self.encode(row, OpCode::FLUSH_ALL, KeySlot::of_key(b""), |_| Ok(()))?
-            }
-            Run::Node(NodeCommand::Flushdb) => self.encode(row, OpCode::FLUSH, KeySlot::of_key(b""), |_| Ok(()))?,
+            Run::Node(NodeCommand::Flushall) => self.add_flush(row, OpCode::FLUSH_ALL)?,
+            Run::Node(NodeCommand::Flushdb) => self.add_flush(row, OpCode::FLUSH)?,
             Run::Node(NodeCommand::Select) => {
                 self.database = parse_integer(&args[1]).ok_or_else(unknown)?.cast_unsigned()
             }
@@ -154,6 +170,32 @@ impl Writes {
             Run::Node(_) | Run::Container => return Err(unknown()),
         }
         Ok(())
+    }
+
+    fn add_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
+        if self.is_foreign(target.key_slot) {
+            // A shard may still be deleting the keys that it gave away before this stream began.
+            return if target.row.deletes_keys() { Ok(()) } else { Err(ReplayError::SlotMove) };
+        }
+        let code = target.code().expect("a write has an op code");
+        self.encode(target.row, code, target.key_slot, |op| target.plan(args, now, op))
+    }
+
+    /// § A shard's flush empties only its own key slots.
+    fn add_flush(&mut self, row: &Row, code: OpCode) -> Result<(), ReplayError> {
+        let shard = self.share.clone().filter(|share| share.is_shard());
+        self.encode(row, if shard.is_some() { OpCode::FLUSH_SLOTS } else { code }, KeySlot::of_key(b""), |op| {
+            shard.iter().for_each(|shard| plan_flush_of(&shard.key_slots, code == OpCode::FLUSH_ALL, op));
+            Ok(())
+        })
+    }
+
+    fn is_foreign(&self, key_slot: KeySlot) -> bool {
+        self.share.as_ref().is_some_and(|share| !share.key_slots.contains(key_slot))
+    }
+
+    fn group_count(&self) -> usize {
+        self.share.as_ref().map_or(1, |share| share.topology.groups().len())
     }
 
     fn encode(

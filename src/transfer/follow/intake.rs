@@ -1,0 +1,54 @@
+//! Takes the memory for a large key or command from the ledger, while it is read from the spool.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, Read};
+
+use super::link::{Link, LinkError, RETRY_PAUSE};
+use super::spool::Spool;
+use crate::ledger::{Grant, Part};
+use crate::replication::Delay;
+
+/// Up to this size a key or command counts among the link's buffers.
+const SMALL_BYTES_MAX: u64 = 512 << 10;
+/// What has been read is copied while its buffer grows, and again on its way into an op.
+const COPY_COUNT: u64 = 2;
+
+pub struct Intake<'a> {
+    link: &'a Link,
+    spool: &'a Spool,
+    /// Of the present key or command.
+    read_bytes: Cell<u64>,
+    grant: RefCell<Grant>,
+}
+
+impl<'a> Intake<'a> {
+    pub fn new(link: &'a Link, spool: &'a Spool) -> Self {
+        let grant = RefCell::new(Grant::new(link.shared.replication.replicas.ledger(), Part::Writes));
+        Self { link, spool, read_bytes: Cell::new(0), grant }
+    }
+
+    /// Waits for the memory to turn this many bytes into ops.
+    pub fn reserve(&self, bytes: u64) -> Result<(), LinkError> {
+        while bytes > SMALL_BYTES_MAX && !self.grant.borrow_mut().try_resize(bytes.saturating_mul(COPY_COUNT)) {
+            // Two links must not wait for each other's promises.
+            self.grant.borrow_mut().record(0);
+            self.link.report_trouble(&Delay::Memory.to_string());
+            self.link.pause(RETRY_PAUSE)?;
+        }
+        Ok(())
+    }
+
+    /// The copies have been made, so the node's charge stands for them.
+    pub fn release(&self) {
+        self.read_bytes.set(0);
+        self.grant.borrow_mut().record(0);
+    }
+}
+
+impl Read for &Intake<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.reserve(self.read_bytes.get()).map_err(io::Error::other)?;
+        let mut spool = self.spool;
+        spool.read(buffer).inspect(|count| self.read_bytes.set(self.read_bytes.get() + *count as u64))
+    }
+}

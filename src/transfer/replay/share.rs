@@ -1,0 +1,49 @@
+//! What changes when commands are replayed into several groups, or come from one shard of a Redis Cluster.
+
+use std::sync::Arc;
+
+use super::error::ReplayError;
+use crate::cluster::{GroupId, Topology};
+use crate::collections::SortedMap;
+use crate::command::Row;
+use crate::protocol::{Args, OwnedArgs};
+use crate::slot::{KeySlot, KeySlotRanges};
+
+/// The key slots of a stream, and their groups.
+pub struct Share {
+    pub key_slots: KeySlotRanges,
+    pub topology: Arc<Topology>,
+}
+
+impl Share {
+    pub fn is_shard(&self) -> bool {
+        self.topology.followed().is_cluster
+    }
+
+    /// Functions and search indexes come from the shard with the first key slot.
+    pub fn has_definitions(&self) -> bool {
+        self.key_slots.iter().next() == KeySlot::new(0)
+    }
+
+    /// Whether a shard sends this only while it gives or takes slots.
+    pub(super) fn is_move(&self, args: &Args<'_>) -> bool {
+        self.is_shard()
+            && ["restore-asking", "cluster", "trimslots"]
+                .iter()
+                .any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()))
+    }
+
+    /// One command for each group, for a write whose keys are independent. § Any other write across key slots fails,
+    /// wherever they happen to lie, as it would for the application after the cut-over.
+    pub(super) fn divide(&self, row: &Row, args: &Args<'_>) -> Result<Vec<OwnedArgs>, ReplayError> {
+        if !matches!(row.name, "del" | "unlink" | "mset" | "json.mset" | "ts.madd") {
+            return Err(ReplayError::AcrossSlots(row.name.to_uppercase()));
+        }
+        let (words, mut parts) = (args.iter().collect::<Vec<_>>(), SortedMap::<GroupId, Vec<&[u8]>>::new());
+        for of_key in words[1..].chunks(row.keys.step as usize) {
+            let group = self.topology.group_of(KeySlot::of_key(of_key[0]).slot());
+            parts.entry(group).or_insert_with(|| vec![words[0]]).extend(of_key);
+        }
+        Ok(parts.values().map(|words| OwnedArgs::from_words(words)).collect())
+    }
+}
