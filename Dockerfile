@@ -15,8 +15,8 @@ COPY src src
 RUN touch src/lib.rs && cargo build --profile dist --locked
 
 FROM debian:trixie-slim
-# The public certificate authorities, for rediss:// sources.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+# The public certificate authorities, for rediss:// sources, and rclone, for `kvorum backup --upload`.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates rclone && rm -rf /var/lib/apt/lists/*
 # A user id that the platform assigns, or that `docker run --user` names, is in group 0.
 RUN groupadd --gid 10001 kvorum && useradd --uid 10001 --gid kvorum --home-dir /data --shell /usr/sbin/nologin kvorum \
     && install -d -o 10001 -g 0 -m 775 /data

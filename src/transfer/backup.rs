@@ -13,11 +13,17 @@ use super::download::{FileSummary, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
 use super::recover::{RecoveryFlags, recover};
 use super::series::Series;
+use super::upload::Remote;
 use crate::client::{Access, AccessFlags, ClientError, Connection};
 use crate::config::HostPort;
+use crate::files::PartialFile;
+use crate::raft::sync_directory;
 use crate::rdb::file::Version;
 
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A backup's name until it is uploaded. § Each attempt replaces this file, so retries during an outage neither fill
+/// the disk nor push older backups out of the series.
+const PENDING_NAME: &str = "kvorum-not-uploaded.rdb";
 
 #[derive(Debug, Args)]
 #[command(override_usage = "kvorum backup [OPTIONS] <PATH>")]
@@ -34,6 +40,9 @@ pub struct BackupFlags {
     /// PATH is a directory: add a backup that is named by the time, and then delete all but the newest COUNT.
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
+    /// With --keep, also copy the backup to this directory with rclone, and keep COUNT backups there too.
+    #[arg(long, value_name = "REMOTE:PATH", requires = "keep", conflicts_with = "data_dir")]
+    upload: Option<String>,
     #[command(flatten)]
     recovery: RecoveryFlags,
     #[command(flatten)]
@@ -57,9 +66,12 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
     let (file, directories) = flags.paths()?;
     let result = if is_stream(file) { "The output is incomplete; discard it." } else { "No backup was written." };
     let failed = |error: TransferError| format!("{error}\n{result}");
+    // Not parsed by clap, whose error would repeat a secret in the value.
+    let remote = flags.upload.as_deref().map(Remote::parse).transpose().map_err(failed)?;
     let series = flags.keep.map(|keep_count| Series { directory: file, keep_count });
     let path = series.as_ref().map_or_else(|| Ok(file.to_owned()), Series::prepare).map_err(failed)?;
-    let mut destination = Destination::open(&path).map_err(failed)?;
+    let written = if remote.is_some() { file.join(PENDING_NAME) } else { path.clone() };
+    let mut destination = Destination::open(&written).map_err(failed)?;
     if !directories.is_empty() {
         // Its time is not recorded, because it may hold old data or only a part.
         let name = destination.name();
@@ -72,12 +84,17 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
         return Ok(text);
     }
     let downloaded = download(flags, access, &mut destination).map_err(failed)?;
-    let mut text = report(flags, &downloaded, &destination.name());
+    let final_name = if remote.is_some() { path.clone() } else { destination.name() };
+    let mut text = report(flags, &downloaded, &final_name);
     destination.complete().map_err(failed)?;
     if is_stream(&path) {
         // § The reader of a pipe can still fail, so only the caller knows whether the backup was stored.
         eprintln!("{text}Once it is stored, run `kvorum cluster record-backup`.");
         return Ok(String::new());
+    }
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if let Some(remote) = &remote {
+        text += &upload_pending(remote, file, &name)?;
     }
     if let Err(error) = record_backup(&flags.node, access) {
         eprintln!("warning: the backup is good, but the cluster has not recorded its time: {error}");
@@ -85,7 +102,13 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
     if let Some(series) = series {
         let untrimmed = |error| format!("cannot delete old backups: {error}\n{}", text.trim_end());
         let deleted = series.trim(&path).map_err(untrimmed)?;
+        let remote_deleted = remote.map(|remote| remote.trim(&name, series.keep_count)).transpose();
         text.extend(deleted.iter().map(|old| format!("Deleted {}.\n", old.display())));
+        // A failure would make the job retry, and each retry would push an older backup out of the local series.
+        match remote_deleted {
+            Ok(paths) => text.extend(paths.iter().flatten().map(|old| format!("Deleted {old}.\n"))),
+            Err(error) => eprintln!("warning: the backup is uploaded, but old uploads were not deleted: {error}"),
+        }
     }
     Ok(text)
 }
@@ -95,6 +118,19 @@ pub(crate) fn record_backup(node: &HostPort, access: &Access) -> Result<(), Clie
     let mut connection = Connection::open(node, access, RECORD_WAIT_MAX)?;
     connection.require_kvorum()?;
     connection.request(&["REPLCONF", "rdb-stored", "1"]).map(drop)
+}
+
+/// Uploads the directory's pending backup, and then adds it to the series as `name`. Returns the line to print.
+fn upload_pending(remote: &Remote, directory: &Path, name: &str) -> Result<String, String> {
+    let pending = directory.join(PENDING_NAME);
+    let failed = |error| format!("{error}\nThe backup was not uploaded. It is in {}.", pending.display());
+    // Keeps another command from replacing the file while rclone reads it.
+    let _lock = PartialFile::create(pending.clone()).map_err(TransferError::of_file(&pending)).map_err(failed)?;
+    let uploaded = remote.upload(&pending, name).map_err(failed)?;
+    std::fs::rename(&pending, directory.join(name))
+        .and_then(|()| sync_directory(directory))
+        .map_err(|error| format!("cannot rename {}: {error}", pending.display()))?;
+    Ok(format!("Uploaded it to {uploaded}.\n"))
 }
 
 fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination) -> Result<FileSummary, TransferError> {

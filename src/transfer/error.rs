@@ -57,6 +57,14 @@ pub enum TransferError {
     Terminal(&'static str),
     #[error("--keep needs a directory that exists, and {} is none", .0.display())]
     NoDirectory(PathBuf),
+    #[error("--upload needs REMOTE:PATH, where REMOTE is a name from rclone's variables or config file")]
+    NoRemote,
+    #[error("cannot run rclone: {0}")]
+    NoRclone(std::io::Error),
+    #[error("rclone {action} failed ({status})")]
+    Rclone { action: &'static str, status: std::process::ExitStatus },
+    #[error("rclone reported success, but does not list {0}")]
+    NotUploaded(String),
     #[error("the source has no users and settings; only a file from `kvorum backup --with-settings` has them")]
     NoSettings,
     #[error("cannot restore the backup's users and settings: {0}")]

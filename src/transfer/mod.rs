@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `backup`, `import` | the two commands |
 //! | `destination`, `series` | where a backup goes: a file or standard output; a directory with retention |
+//! | `upload` | copying backups to other storage with rclone |
 //! | `recover`, `images` | a backup from data directories; writing keys that this process holds |
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
@@ -52,6 +53,7 @@ mod survey;
 mod target;
 mod time_series;
 mod until;
+mod upload;
 mod url;
 
 pub(crate) use backup::record_backup;

@@ -46,10 +46,18 @@ impl Series<'_> {
         let (mut paths, failed) = (Vec::new(), TransferError::of_file(self.directory));
         for entry in self.directory.read_dir().map_err(&failed)? {
             let entry = entry.map_err(&failed)?;
-            if entry.file_name().to_string_lossy().replace(|letter: char| letter.is_ascii_digit(), "0") == shape {
+            if shape_of(&entry.file_name().to_string_lossy()) == shape {
                 paths.push(entry.path());
             }
         }
         Ok(paths)
     }
+}
+
+pub(crate) fn is_backup_name(name: &str) -> bool {
+    shape_of(name) == NAME_SHAPE
+}
+
+fn shape_of(name: &str) -> String {
+    name.replace(|letter: char| letter.is_ascii_digit(), "0")
 }

@@ -30,6 +30,8 @@ REFUSED = {
     "spill.max=40Gi": "max",
     "replicaCount=3": "replicaCount",
     "backup.keep=0": "keep",
+    "backup.upload.remote=s3://bucket": "remote",
+    "backup.enabled=true,backup.upload.remote=store:bucket": "backup.upload.existingSecret",
     "userId=0": "userId",
     "tls.enabled=true": "tls.existingSecret",
     "mode=cluster,sentinel.enabled=true": "mode=plain",

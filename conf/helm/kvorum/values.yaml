@@ -108,6 +108,12 @@ backup:
   className: ""
   # A PersistentVolumeClaim to use instead.
   existingClaim: ""
+  # Also copies each backup to object storage with rclone; see docs/operate/backup.md.
+  upload:
+    # Such as store:bucket/production. `keep` applies there too, and the volume needs room for two more backups.
+    remote: ""
+    # A Secret whose keys are rclone's variables, such as RCLONE_CONFIG_STORE_TYPE.
+    existingSecret: ""
 
 # Further settings of conf/kvorum.toml, such as {maxclients: 20000, log-format: json}. They are passed as flags.
 settings: {}

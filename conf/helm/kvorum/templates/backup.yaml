@@ -1,7 +1,12 @@
 {{- $name := include "kvorum.name" . }}
 {{- $authorities := include "kvorum.authoritiesVolume" . }}
 {{- $backup := .Values.backup }}
+{{- /* `helm upgrade --reuse-values` from release 0.4 leaves this value out. */}}
+{{- $upload := $backup.upload | default dict }}
 {{- if $backup.enabled }}
+{{- if and $upload.remote (not $upload.existingSecret) }}
+{{- fail "backup.upload.remote needs backup.upload.existingSecret, a Secret with rclone's variables" }}
+{{- end }}
 {{- /* "backup-shell" is never scheduled. It is the pattern for a pod in which to list, fetch and restore backups. */}}
 {{- range $job := list "backup" "backup-shell" }}
 ---
@@ -43,9 +48,16 @@ spec:
                 {{- if $backup.withSettings }}
                 - --with-settings
                 {{- end }}
+                {{- with $upload.remote }}
+                - {{ include "kvorum.word" (print "--upload=" .) }}
+                {{- end }}
                 {{- with $backup.user }}
                 - {{ include "kvorum.word" (print "--user=" .) }}
                 {{- end }}
+              {{- end }}
+              {{- with $upload.existingSecret }}
+              envFrom:
+                - secretRef: {name: {{ quote . }}}
               {{- end }}
               env:
                 - {name: KVORUM_REQUIREPASS_FILE, value: /run/secrets/kvorum/password}
