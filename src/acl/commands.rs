@@ -1,5 +1,6 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
+use super::databases::DATABASE_RULES_LEVEL;
 use super::error::{Mistake, RuleError};
 use crate::cluster::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, SEARCH_LEVEL, UserEdits};
 use crate::command::{Category, ClusterCommand, NodeCommand, Row, Run, table};
@@ -113,7 +114,7 @@ pub(crate) fn is_command(name: &[u8]) -> bool {
     table::lookup_full(name).is_some() || REDIS_COMMANDS.split(' ').any(|known| known.as_bytes() == name)
 }
 
-/// § A release cannot read a user whose rules name a later command or category, so such rules need its feature level.
+/// § A release cannot read a user with a later command, category or kind of rule, so these need their feature level.
 pub(crate) fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
     // Below `CONFIG_LEVEL` no user is replicated, and the caller says so.
     let is_new = |word: &&[u8]| level_of_rule(word) > level.max(CONFIG_LEVEL);
@@ -127,6 +128,7 @@ pub(crate) fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, Rul
 /// The feature level of the first release that can read this word of a rule.
 pub(super) fn level_of_rule(word: &[u8]) -> u16 {
     match word {
+        b"resetdbs" | [b'd', b'b', b'=', ..] => DATABASE_RULES_LEVEL,
         [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
             Some(Category::Json | Category::Bloom) => 3,
             Some(Category::Search) => SEARCH_LEVEL,

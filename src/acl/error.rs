@@ -49,6 +49,8 @@ pub enum Mistake {
     NoSuchPassword,
     #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
     BadHash,
+    #[error("The provided database ID is out of range")]
+    DatabaseOutOfRange,
 }
 
 /// A `place` is a file's name and a line number, or the number of a `user` directive.

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `error.rs` | why a rule or a file is refused |
 //! | `commands.rs` | the rules that allow and deny commands |
-//! | `selector.rs` | one set of commands, keys and channels |
+//! | `databases.rs` | the rules that allow databases |
+//! | `selector.rs` | one set of commands, keys, channels and databases |
 //! | `user.rs` | a user's passwords and selectors |
 //! | `permissions.rs` | the check of a request |
 //! | `file.rs` | ACL files and the `user` lines of a redis.conf |
@@ -14,6 +15,7 @@
 //! The meta group stores the users (`cluster/users.rs`), and `server/state/users.rs` puts them into force on a node.
 
 mod commands;
+mod databases;
 mod error;
 mod file;
 #[cfg(any(test, fuzzing))]
@@ -25,6 +27,7 @@ mod user;
 
 pub use commands::category_named;
 pub(crate) use commands::{check_level, is_command};
+pub(crate) use databases::{DatabaseSet, database_selected_by};
 pub use error::{FileError, RuleError};
 pub use file::{UserFile, user_line};
 #[cfg(fuzzing)]

@@ -1,6 +1,7 @@
-//! A selector: commands, key patterns and channel patterns that are allowed together.
+//! A selector: commands, key patterns, channel patterns and databases that are allowed together.
 
 use super::commands::CommandRules;
+use super::databases::{DatabaseRule, DatabaseSet};
 use super::error::Mistake;
 use crate::command::{DenialReason, KeyFlag, NodeCommand, PubsubCommand, Row, Run, SubscriptionKind, glob_matches};
 use crate::config::PubsubDefault;
@@ -13,6 +14,7 @@ const WRITE: u8 = 2;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
     pub(super) commands: CommandRules,
+    pub(super) databases: DatabaseRule,
     keys: Vec<KeyPattern>,
     channels: Vec<Vec<u8>>,
 }
@@ -52,6 +54,9 @@ impl Selector {
             b"resetkeys" => self.keys.clear(),
             b"allchannels" | b"&*" => self.channels = vec![b"*".to_vec()],
             b"resetchannels" => self.channels.clear(),
+            b"alldbs" => self.databases = DatabaseRule::All,
+            b"resetdbs" => self.databases = DatabaseRule::NONE,
+            [b'd', b'b', b'=', list @ ..] => self.databases = DatabaseRule::parse(list)?,
             b"allcommands" => self.commands.add(b"+@all")?,
             b"nocommands" => self.commands.add(b"-@all")?,
             lower @ [b'+' | b'-', ..] => self.commands.add(lower)?,
@@ -82,14 +87,23 @@ impl Selector {
         self.channels.iter().map(|glob| [b"&", &glob[..]].concat()).collect()
     }
 
+    /// `None` for `alldbs`.
+    pub(crate) fn database_rule(&self) -> Option<Vec<u8>> {
+        self.databases.text()
+    }
+
     /// The rules that build this selector, whatever `acl-pubsub-default` is.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
         let reset = if self.has_all_channels() { Vec::new() } else { vec![b"resetchannels".to_vec()] };
-        [self.key_rules(), reset, self.channel_rules(), self.command_rules()].concat()
+        let databases = Vec::from_iter(self.database_rule());
+        [self.key_rules(), reset, self.channel_rules(), databases, self.command_rules()].concat()
     }
 
     pub(super) fn is_unrestricted(&self) -> bool {
-        self.commands.allows_all() && self.has_all_keys(READ | WRITE) && self.has_all_channels()
+        self.commands.allows_all()
+            && self.has_all_keys(READ | WRITE)
+            && self.has_all_channels()
+            && self.databases.allows(DatabaseSet::ALL)
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {
@@ -115,7 +129,8 @@ impl Selector {
     }
 
     /// `steps` is what is left of the request's budget for pattern matching.
-    pub(super) fn check(&self, row: &Row, args: &Args<'_>, steps: &mut usize) -> Result<(), Objection> {
+    pub(super) fn check(&self, row: &Row, args: &Args<'_>, database: u8, steps: &mut usize) -> Result<(), Objection> {
+        self.databases.check(row, args, database)?;
         if !self.commands.allows(row, args) {
             return Err((DenialReason::Command, 0));
         }

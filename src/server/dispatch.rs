@@ -103,7 +103,7 @@ pub fn dispatch(
     if session.must_authenticate(shared) && !row.flags.contains(&Flag::NoAuth) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoAuth };
     }
-    if let Err(error) = session.permissions.check(row, args) {
+    if let Err(error) = session.check_next(row, args) {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
     if shared.is_loading.load(Ordering::Acquire) && !runs_while_loading(row) {

@@ -43,7 +43,7 @@ pub enum AclError {
 pub struct Denial {
     pub user: Vec<u8>,
     pub reason: DenialReason,
-    /// The command, key or channel.
+    /// The command, key, channel or database.
     pub object: Vec<u8>,
 }
 
@@ -54,6 +54,8 @@ pub enum DenialReason {
     Command,
     Key,
     Channel,
+    /// Checked before the command. § It stands last because nodes send each other the number of the variant.
+    Database,
 }
 
 impl Denial {
@@ -64,6 +66,9 @@ impl Denial {
 
     /// The answer of ACL DRYRUN, which also names a key or channel.
     pub fn explanation(&self) -> Vec<u8> {
+        if self.reason == DenialReason::Database {
+            return [b"User ", &self.user[..], b" has no permissions to access database ", &self.object].concat();
+        }
         let verb: &[u8] = if self.reason == DenialReason::Command { b"run" } else { b"access" };
         let noun = self.reason.text().as_bytes();
         [b"User ", &self.user[..], b" has no permissions to ", verb, b" the '", &self.object, b"' ", noun].concat()
@@ -74,6 +79,7 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
             DenialReason::Key | DenialReason::Channel => write!(f, "No permissions to access a {}", self.reason.text()),
+            DenialReason::Database => f.write_str("No permissions to access database"),
             DenialReason::Auth | DenialReason::Command => {
                 let (user, command) = (WireError::echo(&self.user), WireError::echo(&self.object));
                 write!(f, "User {user} has no permissions to run the '{command}' command")
@@ -90,6 +96,7 @@ impl DenialReason {
             Self::Command => "command",
             Self::Key => "key",
             Self::Channel => "channel",
+            Self::Database => "database",
         }
     }
 }

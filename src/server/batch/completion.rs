@@ -215,7 +215,7 @@ impl RequestBatch {
                 refusal_at(group, target, &args, pass.shared)
             } else {
                 // § The next call claims that it was checked against the users as they are now.
-                let denial = pass.session.permissions.check(target.row, &args).err();
+                let denial = pass.session.permissions.check_in(pass.session.database, target.row, &args).err();
                 denial.inspect(|denial| pass.session.note_refusal(denial, pass.shared)).map(Into::into)
             };
             if self.cut_for_split(step, target, pass.shared) {

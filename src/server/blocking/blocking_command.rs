@@ -110,7 +110,7 @@ impl BlockingCommand<'_, '_> {
 
     fn check_permission(&mut self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
         self.session.refresh_permissions(self.shared);
-        self.session.permissions.check(row, args)
+        self.session.permissions.check_in(self.session.database, row, args)
     }
 
     /// The client counts as blocked meanwhile.

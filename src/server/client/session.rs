@@ -142,6 +142,16 @@ impl Session {
         }
     }
 
+    /// Checks a request that has just arrived. § In a transaction it runs in the database of the last queued SELECT.
+    #[inline]
+    pub(crate) fn check_next(&self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
+        if self.permissions.is_unrestricted() {
+            return Ok(());
+        }
+        let selected = self.transaction.as_ref().and_then(|open| open.selected);
+        self.permissions.check_in(selected.unwrap_or(self.database), row, args)
+    }
+
     /// § Comes before a command is forwarded again, since a leader takes no call that was checked against older users.
     pub(crate) fn check_again(&mut self, row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), AclError> {
         let before = self.permissions.clone();
@@ -149,7 +159,7 @@ impl Session {
         if Arc::ptr_eq(&before, &self.permissions) {
             return Ok(());
         }
-        self.permissions.check(row, args).inspect_err(|error| self.note_refusal(error, shared))
+        self.permissions.check_in(self.database, row, args).inspect_err(|error| self.note_refusal(error, shared))
     }
 
     pub fn switch_user(&mut self, name: &[u8], shared: &Shared) {

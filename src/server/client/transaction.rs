@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::acl::Permissions;
+use crate::acl::{Permissions, database_selected_by};
 use crate::command::{AclError, Flag, Row, TransactionError, WireError};
 use crate::group::Watch;
 use crate::protocol::Args;
@@ -28,6 +28,8 @@ pub struct Transaction {
     /// A command was refused, so EXEC runs nothing.
     is_aborted: bool,
     pub(super) has_write: bool,
+    /// The database of the last queued SELECT.
+    pub(super) selected: Option<u8>,
     /// CLIENT LIST shows the number of commands.
     client: Arc<Client>,
 }
@@ -70,10 +72,18 @@ impl Drop for RemoteWatch {
 impl Transaction {
     pub fn open(client: Arc<Client>, permissions: Arc<Permissions>) -> Self {
         client.switches.queued.store(1, Ordering::Relaxed);
-        Self { commands: QueuedList::default(), permissions, is_aborted: false, has_write: false, client }
+        Self {
+            commands: QueuedList::default(),
+            permissions,
+            is_aborted: false,
+            has_write: false,
+            selected: None,
+            client,
+        }
     }
 
     pub fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
+        self.selected = database_selected_by(row, args).or(self.selected);
         if self.is_aborted {
             return Ok(());
         }
@@ -97,11 +107,11 @@ impl Transaction {
     }
 
     /// § The user may have lost a permission since a command was checked and queued.
-    pub fn check_again(&self, permissions: &Arc<Permissions>) -> Result<(), AclError> {
+    pub fn check_again(&self, permissions: &Arc<Permissions>, database: u8) -> Result<(), AclError> {
         if Arc::ptr_eq(permissions, &self.permissions) {
             return Ok(());
         }
-        self.commands.iter().try_for_each(|Queued { row, args }| permissions.check(row, &args.args()))
+        permissions.check_sequence(database, self.commands.iter().map(|Queued { row, args }| (*row, args.args())))
     }
 
     /// The commands to run.

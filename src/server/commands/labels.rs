@@ -47,9 +47,9 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.check_again(row, args, shared)?;
-    let permissions = session.permissions.clone();
+    let (permissions, database) = (session.permissions.clone(), session.database);
     let write = move |reply: &mut Reply| {
-        let permitted = readable(parts, which, &permissions, (row, &request.args()));
+        let permitted = readable(parts, which, &permissions, database, (row, &request.args()));
         if let Err(error) = permitted.and_then(|(found, reduced)| query.reply(found, reduced, reply)) {
             reply.truncate(0);
             error.reply(reply);
@@ -64,6 +64,7 @@ fn readable(
     parts: Vec<Covered<Labelled>>,
     which: LabelCommand,
     permissions: &Permissions,
+    database: u8,
     command: (&Row, &Args<'_>),
 ) -> Result<(Vec<FoundSeries>, Vec<FoundGroups>), WireError> {
     let (mut found, mut reduced) = (Vec::new(), Vec::new());
@@ -75,7 +76,7 @@ fn readable(
             Labelled::NeedsRoom(_) => unreachable!("the question was repeated"),
         }
     }
-    let (count, is_readable) = (found.len(), |key: &[u8]| permissions.allows_reading(command, key));
+    let (count, is_readable) = (found.len(), |key: &[u8]| permissions.allows_reading(command, database, key));
     found.retain(|series| is_readable(&series.key));
     let has_all = found.len() == count && reduced.iter().flat_map(FoundGroups::keys).all(|key| is_readable(key));
     if has_all || which == LabelCommand::QueryIndex { Ok((found, reduced)) } else { Err(LabelError::Unreadable.into()) }

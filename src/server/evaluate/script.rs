@@ -204,7 +204,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
         let permissions = &self.running.caller.permissions;
         let is_allowed = match table::resolve(args) {
-            Ok(row) => permissions.check(row, args).is_ok(),
+            Ok(row) => permissions.check_in(self.running.database, row, args).is_ok(),
             Err(WireError::WrongArity(name)) => {
                 table::lookup_full(name.as_bytes()).is_some_and(|row| permissions.allows_command(row, args))
             }
@@ -244,7 +244,7 @@ impl ScriptHost<'_, '_, '_> {
         if row.has(Flag::Noscript) {
             return Err(EvalError::NotAllowed.into());
         }
-        match self.running.caller.permissions.check(row, args) {
+        match self.running.caller.permissions.check_in(self.running.database, row, args) {
             Err(AclError::Denied(denial)) => {
                 self.running.tally.count_denial(&denial);
                 return Err(AclError::DeniedInScript(denial).into());

@@ -268,7 +268,8 @@ fn check_again(state: &mut State, shared: &Shared, session: &Session) {
         return;
     }
     *permissions = session.permissions.clone();
-    let checked = request.commands().iter().try_for_each(|Queued { row, args }| permissions.check(row, &args.args()));
+    let commands = request.commands().iter().map(|Queued { row, args }| (*row, args.args()));
+    let checked = permissions.check_sequence(session.database, commands);
     let Err(denial) = checked else { return };
     session.note_refusal(&denial, shared);
     let error = match request.work {

@@ -76,7 +76,7 @@ impl Pipeline<'_, '_> {
             }
             TransactionCommand::Exec => {
                 if let Some(Err(error)) =
-                    session.transaction.as_ref().map(|open| open.check_again(&session.permissions))
+                    session.transaction.as_ref().map(|open| open.check_again(&session.permissions, session.database))
                 {
                     session.note_refusal(&error, self.shared);
                     session.transaction = None;

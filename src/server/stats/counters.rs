@@ -39,6 +39,7 @@ pub struct Stats {
     pub denied_auths: AtomicU64,
     /// Requests that ACL rules have refused for a command, a key and a channel.
     pub denied_requests: [AtomicU64; 3],
+    pub(crate) denied_databases: AtomicU64,
     /// Connections closed because they read their pushes too slowly.
     pub mailbox_overflows: AtomicU64,
     /// Connections closed for a request above `client-query-buffer-limit`.
@@ -80,6 +81,7 @@ impl Default for Stats {
             writes: AtomicU64::new(0),
             denied_auths: AtomicU64::new(0),
             denied_requests: Default::default(),
+            denied_databases: AtomicU64::new(0),
             mailbox_overflows: AtomicU64::new(0),
             query_overflows: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
@@ -108,6 +110,7 @@ impl Stats {
             DenialReason::Command => commands,
             DenialReason::Key => keys,
             DenialReason::Channel => channels,
+            DenialReason::Database => &self.denied_databases,
         }
     }
 
@@ -170,7 +173,8 @@ impl Stats {
         self.write_stages.reset();
         let closed = [&self.mailbox_overflows, &self.query_overflows, &self.evicted_clients];
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
-        for counter in counters.into_iter().chain(&self.sampled).chain(&self.denied_requests).chain(closed) {
+        let denied = self.denied_requests.iter().chain([&self.denied_databases]);
+        for counter in counters.into_iter().chain(&self.sampled).chain(denied).chain(closed) {
             counter.store(0, Ordering::Relaxed);
         }
     }

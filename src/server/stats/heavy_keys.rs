@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::acl::Permissions;
+use crate::acl::{DatabaseSet, Permissions};
 
 const KEY_COUNT_MAX: usize = 1024;
 /// Of a longer name only the beginning is kept.
@@ -105,8 +105,12 @@ impl KeyName {
     }
 
     /// § The rest of a cut name is not known, so the user must be allowed every key with its beginning.
-    pub fn is_readable(&self, permissions: &Permissions) -> bool {
-        if self.cut_bytes() == 0 { permissions.reads_key(self.start()) } else { permissions.reads_prefix(self.start()) }
+    pub fn is_readable(&self, permissions: &Permissions, databases: DatabaseSet) -> bool {
+        if self.cut_bytes() == 0 {
+            permissions.reads_key(databases, self.start())
+        } else {
+            permissions.reads_prefix(databases, self.start())
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::acl::Permissions;
+use crate::acl::{DatabaseSet, Permissions};
 use crate::clock::{Boottime, Timestamp};
 use crate::command::{self, Row};
 use crate::keyspace::Dice;
@@ -231,7 +231,8 @@ impl HotKeys {
         stripes.iter().for_each(|stripe| report.sums.add(stripe.sums));
         for (index, metric) in report.plan.metrics.iter().enumerate() {
             let ranked = metric.rank(stripes.iter().flat_map(|stripe| stripe.summaries[index].loads()));
-            let readable = ranked.into_iter().filter(|(name, _)| name.is_readable(reader));
+            // § The counters do not know the database of a key.
+            let readable = ranked.into_iter().filter(|(name, _)| name.is_readable(reader, DatabaseSet::ALL));
             report.keys.push(readable.take(REPORTED_KEYS_MAX).collect());
         }
         Some(report)

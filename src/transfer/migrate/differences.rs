@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_operators_own_user_comes_last_and_a_foreign_rule_is_named() {
-        let theirs = ["user default off", "user z on nopass +@all (~a\"b +get)", "user one on db=1 +@all"];
+        let theirs = ["user default off", "user z on nopass +@all (~a\"b +get)", "user one on +commandlog"];
         let differences = compared(&theirs, &["user default on nopass ~* &* +@all"]);
         assert!(differences.findings[0].starts_with("The user one has a rule that Kvorum lacks"));
         let [first, last] = &differences.for_cluster[..] else { panic!("{}", differences.text()) };

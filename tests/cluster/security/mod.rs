@@ -2,6 +2,7 @@
 
 mod acl;
 mod acl_cluster;
+mod acl_databases;
 mod file_modes;
 mod passwords;
 mod peer_auth;

@@ -19,11 +19,11 @@ use crate::files::{acl_hash, replace_contents};
 use crate::protocol::{Args, Reply};
 use crate::raft;
 use crate::replication::UserFailure;
-use crate::server::client::Flow;
+use crate::server::client::{Flow, Session};
 use crate::server::commands::clients::acl_reports;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::peer_questions::{Question, ask};
-use crate::server::state::{Client, Shared};
+use crate::server::state::Shared;
 
 /// How long a change waits behind this node's other changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub enum Failure {
 pub async fn run(command: AclCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let (shared, client) = (context.shared, &context.session.client);
     client.switches.changes_users.store(true, Ordering::Relaxed);
-    if let Err(failure) = answer(command, args, shared, client, context.reply).await {
+    if let Err(failure) = answer(command, args, shared, context.session, context.reply).await {
         context.reply.error(&failure.to_string());
     }
     client.switches.changes_users.store(false, Ordering::Relaxed);
@@ -68,7 +68,7 @@ async fn answer(
     command: AclCommand,
     args: &Args<'_>,
     shared: &Arc<Shared>,
-    client: &Client,
+    session: &Session,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     match command {
@@ -76,11 +76,11 @@ async fn answer(
         AclCommand::Deluser => reply.integer(delete_users(args, shared).await? as i64),
         AclCommand::Load => load(shared).await.map(|()| reply.ok())?,
         AclCommand::Save => save(shared).await.map(|()| reply.ok())?,
-        AclCommand::Whoami => reply.bulk(&client.user()),
+        AclCommand::Whoami => reply.bulk(&session.client.user()),
         AclCommand::Users => acl_reports::users(shared, reply),
         AclCommand::List => acl_reports::list(shared, reply),
         AclCommand::Getuser => acl_reports::get_user(&args[2], shared, reply),
-        AclCommand::Dryrun => acl_reports::dry_run(args, shared, reply)?,
+        AclCommand::Dryrun => acl_reports::dry_run(args, session.database, shared, reply)?,
         AclCommand::Cat | AclCommand::Genpass | AclCommand::Log if args.len() > 3 => {
             return Err(WireError::subcommand_or_arity("ACL", &args[1]).into());
         }

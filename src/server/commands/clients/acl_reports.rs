@@ -24,22 +24,26 @@ pub fn get_user(name: &[u8], shared: &Shared, reply: &mut Reply) {
     let Some(account) = shared.users.get(name) else { return reply.null() };
     let user = shown(name, &account.user, shared);
     let (flags, selectors) = (user.flags(), user.selectors());
-    reply.map(6);
+    // A user without rules for databases is shown as Redis shows it.
+    let has_databases = selectors.iter().any(|selector| selector.database_rule().is_some());
+    let field_count = 3 + usize::from(has_databases);
+    reply.map(3 + field_count);
     reply.bulk(b"flags");
     reply.set(flags.len());
     flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
     reply.bulk(b"passwords");
     bulks(user.hashes(), reply);
-    selector_fields(&selectors[0], reply);
+    selector_fields(&selectors[0], field_count, reply);
     reply.bulk(b"selectors");
     reply.array(selectors.len() - 1);
     for selector in &selectors[1..] {
-        reply.map(3);
-        selector_fields(selector, reply);
+        reply.map(field_count);
+        selector_fields(selector, field_count, reply);
     }
 }
 
-pub fn dry_run(args: &Args<'_>, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+/// As in Valkey, the request is checked in the database that the asking client has selected.
+pub fn dry_run(args: &Args<'_>, database: u8, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
     let account = shared.users.get(&args[2]).ok_or_else(|| AclError::UnknownUser(WireError::echo(&args[2])))?;
     let request = args.behind(3);
     let row = match table::resolve(&request) {
@@ -47,7 +51,7 @@ pub fn dry_run(args: &Args<'_>, shared: &Shared, reply: &mut Reply) -> Result<()
         Err(error @ WireError::WrongArity(_)) => return Err(error),
         Err(_) => return Err(AclError::UnknownCommand(WireError::echo(&request[0])).into()),
     };
-    match account.permissions.check(row, &request) {
+    match account.permissions.check_in(database, row, &request) {
         Ok(()) => reply.ok(),
         Err(AclError::Denied(denial)) => reply.bulk(&denial.explanation()),
         Err(error) => reply.bulk(error.to_string().as_bytes()),
@@ -113,10 +117,15 @@ pub fn shown(name: &[u8], user: &User, shared: &Shared) -> User {
     user
 }
 
-fn selector_fields(selector: &Selector, reply: &mut Reply) {
-    text_field("commands", &selector.command_rules().join(&b' '), reply);
-    text_field("keys", &selector.key_rules().join(&b' '), reply);
-    text_field("channels", &selector.channel_rules().join(&b' '), reply);
+fn selector_fields(selector: &Selector, field_count: usize, reply: &mut Reply) {
+    let databases = selector.database_rule().unwrap_or_else(|| b"alldbs".to_vec());
+    let fields = [
+        ("commands", selector.command_rules()),
+        ("keys", selector.key_rules()),
+        ("channels", selector.channel_rules()),
+        ("databases", if databases == b"resetdbs" { Vec::new() } else { vec![databases] }),
+    ];
+    fields[..field_count].iter().for_each(|(name, rules)| text_field(name, &rules.join(&b' '), reply));
 }
 
 fn text_field(name: &str, value: &[u8], reply: &mut Reply) {

@@ -210,6 +210,7 @@ pub struct StatFigures {
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: u64,
     pub denied_requests: [u64; 3],
+    pub(crate) denied_databases: u64,
     pub query_overflows: u64,
     pub mailbox_overflows: u64,
     pub evicted_clients: u64,
@@ -417,6 +418,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         peer_written_bytes: peer_written_bytes.saturating_sub(baseline.peer_written_bytes),
         denied_auths: load(&shared.stats.denied_auths),
         denied_requests: shared.stats.denied_requests.each_ref().map(load),
+        denied_databases: load(&shared.stats.denied_databases),
         query_overflows: load(&shared.stats.query_overflows),
         mailbox_overflows: load(&shared.stats.mailbox_overflows),
         evicted_clients: load(&shared.stats.evicted_clients),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Permissions;
+use crate::acl::{DatabaseSet, Permissions};
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
 use crate::keyspace::{DATABASE_COUNT, Keyspace, ScanCursor};
@@ -113,7 +113,8 @@ impl Scanned {
                     }
                 });
                 // Patterns are matched outside the lock.
-                for (name, value_type, bytes) in candidates.into_iter().filter(|(name, ..)| name.is_readable(reader)) {
+                candidates.retain(|(name, ..)| name.is_readable(reader, DatabaseSet::of(database)));
+                for (name, value_type, bytes) in candidates {
                     self.offer(LargeKey { name, database, value_type: value_type.text().to_owned(), bytes });
                 }
                 if cursor == ScanCursor::default() {

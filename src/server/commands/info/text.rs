@@ -342,6 +342,10 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("acl_access_denied_cmd", commands);
     text.field("acl_access_denied_key", keys);
     text.field("acl_access_denied_channel", channels);
+    // Redis lacks this field of Valkey, so it appears only after a refusal.
+    if stats.denied_databases > 0 {
+        text.field("acl_access_denied_db", stats.denied_databases);
+    }
     text.field("total_error_replies", stats.error_replies);
     text.field("slowlog_entries", stats.slowlog_entries);
 }
