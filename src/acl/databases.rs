@@ -10,7 +10,7 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
 
 /// The feature level of `db=` and `resetdbs`.
-pub(super) const DATABASE_RULES_LEVEL: u16 = 5;
+pub(super) const DATABASE_RULES_LEVEL: u16 = crate::command::DenialReason::Database.level();
 
 /// One bit for each database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

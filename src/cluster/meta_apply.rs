@@ -109,11 +109,15 @@ impl Topology {
             MetaOp::SetZone { node, zone } => self.set_zone(*node, zone)?,
             MetaOp::Order { request, order } => return self.carry_out(*request, *order),
         };
+        Ok(self.conclude(outcome))
+    }
+
+    fn conclude(&mut self, outcome: MetaOutcome) -> MetaOutcome {
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);
             assert_eq!(self.validate(), Ok(()), "a meta entry must leave a consistent topology");
         }
-        Ok(outcome)
+        outcome
     }
 
     fn join(&mut self, node: NodeId, info: &NodeInfo, settings: WantedSettings) -> Result<MetaOutcome, MetaError> {

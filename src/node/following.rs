@@ -16,7 +16,7 @@ pub async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
     let FollowChange::Start(source) = parsed else { return Err("replicaof: give a host and a port".into()) };
     let change = FollowChange::StartOnce(source);
     while let Err(error) = shared.replication.settings.change_following(&change).await {
-        if error != FollowError::Unknown {
+        if error != FollowError::Unknown.into() {
             return Err(format!("replicaof: {error}").into());
         }
     }

@@ -139,7 +139,7 @@ fn a_valkey_cluster_moves_into_one_group_in_memory_through_failovers_and_reshard
 }
 
 #[test]
-fn a_shard_is_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finished() {
+fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finished() {
     let (Some(mut source), Some(other)) =
         (RedisCluster::start("redis-server-8.8"), RedisCluster::start("redis-server-8.8"))
     else {

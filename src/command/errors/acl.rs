@@ -89,6 +89,14 @@ impl fmt::Display for Denial {
 }
 
 impl DenialReason {
+    /// The feature level from which a rule can give this reason.
+    pub(crate) const fn level(self) -> u16 {
+        match self {
+            Self::Auth | Self::Command | Self::Key | Self::Channel => 2,
+            Self::Database => 5,
+        }
+    }
+
     /// As ACL LOG prints it.
     pub fn text(self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
 //! How far a group has followed each stream (`cluster/followed.rs`). Pure.
 //!
-//! A step is logged only if [`Cursors::admits`] it, with no other entry in flight (`proposer/following.rs`). So links of
-//! several nodes may race, and a link may repeat a batch whose outcome it does not know.
+//! A step is logged only if [`Cursors::admits`] it, with no other entry in flight (`proposer/following.rs`). So links
+//! of several nodes may race, and a link may repeat a batch whose outcome it does not know.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::FollowSource;
+use crate::cluster::{FollowSource, STREAMS_LEVEL};
 use crate::command::op::{DamagedBody, Op, OpReader};
 use crate::command::{OpCode, Outline};
 use crate::group::proposal::Chunk;
@@ -46,7 +46,7 @@ pub(crate) enum FollowOp {
     /// The link stops for this reason.
     Stop(String),
     End,
-    /// From feature level 5.
+
     Stream(StreamStep),
 }
 
@@ -67,6 +67,15 @@ pub(crate) struct FollowState {
     /// A group follows either `source` or streams. Encoded behind the other fields, once it is in use.
     #[serde(skip)]
     pub cursors: Cursors,
+}
+
+impl FollowOp {
+    pub(in crate::group) fn level(&self) -> u16 {
+        match self {
+            Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
+            Self::Stream(_) => STREAMS_LEVEL,
+        }
+    }
 }
 
 impl FollowState {

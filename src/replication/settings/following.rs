@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{FollowSource, FollowStatus};
+use crate::cluster::{FollowSource, FollowStatus, STREAMS_LEVEL};
 use crate::command::OpCode;
 use crate::group::{FollowFence, FollowOp, Group};
 use crate::raft::Ask;
@@ -45,6 +45,13 @@ pub(crate) enum FollowError {
     Level,
     #[error("no leader has confirmed the change, so it may or may not happen; try again")]
     Unknown,
+}
+
+/// Also has the reasons that the asked node finds by itself, and never sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum FollowRefusal {
+    #[error(transparent)]
+    Follow(#[from] FollowError),
     #[error("following a Redis Cluster, or with several groups, needs feature level 5; upgrade all nodes first")]
     StreamsLevel,
     #[error("this cluster follows another kind of source; send it REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH first")]
@@ -53,10 +60,23 @@ pub(crate) enum FollowError {
     Reshaping,
 }
 
+impl FollowChange {
+    fn level(&self) -> u16 {
+        match self {
+            Self::Start(_) | Self::StartOnce(_) | Self::End => OpCode::FOLLOW.level(),
+            Self::StartCluster(_) => STREAMS_LEVEL,
+        }
+    }
+}
+
 impl ClusterSettings {
-    pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowError> {
-        if self.replicas.newest_topology().level() < OpCode::FOLLOW.level() {
-            return if matches!(change, FollowChange::End) { Ok(()) } else { Err(FollowError::Level) };
+    pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowRefusal> {
+        if self.replicas.newest_topology().level() < change.level() {
+            return match change {
+                FollowChange::End => Ok(()),
+                FollowChange::Start(_) | FollowChange::StartOnce(_) => Err(FollowError::Level.into()),
+                FollowChange::StartCluster(_) => Err(FollowRefusal::StreamsLevel),
+            };
         }
         let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_stdvec(change).expect("texts encode"));
         let generation = loop {
@@ -72,12 +92,14 @@ impl ClusterSettings {
             };
             let outcome = if needs_streams {
                 self.change_streams(&topology, change).await.map(|()| 0)
-            } else if let Some(outcome) = self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
-                outcome
             } else {
-                self.change_following_here(&body).await
+                let outcome = match self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
+                    Some(outcome) => outcome,
+                    None => self.change_following_here(&body).await,
+                };
+                outcome.map_err(FollowRefusal::from)
             };
-            if outcome != Err(FollowError::Unknown) || Instant::now() > deadline {
+            if outcome != Err(FollowError::Unknown.into()) || Instant::now() > deadline {
                 break outcome?;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

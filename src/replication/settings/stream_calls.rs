@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, NodeId, STREAMS_LEVEL};
+use crate::cluster::{GroupId, NodeId};
 use crate::collections::SortedMap;
 use crate::command::Outline;
 use crate::group::{Cursor, FollowFence, FollowOp, Group, StreamStep};
@@ -163,7 +163,7 @@ impl ClusterSettings {
     async fn take_call(&self, call: StreamCall, mut ops: BytesMut, mut grant: Grant) -> Result<StreamAnswer, Delay> {
         grant.settle();
         let Route::Local(group) = self.routes.route_group(call.group) else { return Err(Delay::Leader) };
-        if self.replicas.level() < STREAMS_LEVEL || !group.state().is_founded() {
+        if !group.state().is_founded() {
             return Err(Delay::Leader);
         }
         let turn =

@@ -9,14 +9,14 @@ use crate::cluster::{FollowSource, Followed, MetaOp, STREAMS_LEVEL, Topology};
 use crate::group::StreamStep;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
-use crate::replication::settings::following::{FollowChange, FollowError};
+use crate::replication::settings::following::{FollowChange, FollowError, FollowRefusal};
 use crate::replication::settings::stream_calls::{StreamAnswer, StreamCall};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl ClusterSettings {
     /// Makes one attempt. `FollowError::Unknown` asks for another.
-    pub(super) async fn change_streams(&self, topology: &Topology, change: &FollowChange) -> Result<(), FollowError> {
+    pub(super) async fn change_streams(&self, topology: &Topology, change: &FollowChange) -> Result<(), FollowRefusal> {
         match change {
             FollowChange::End => self.end_streams(topology).await,
             // It comes here only if the cluster has followed before.
@@ -27,7 +27,7 @@ impl ClusterSettings {
     }
 
     /// Fails if another record has replaced the predecessor of `next` first.
-    pub(crate) async fn record_followed(&self, next: &Followed) -> Result<(), FollowError> {
+    pub(crate) async fn record_followed(&self, next: &Followed) -> Result<(), FollowRefusal> {
         self.meta.propose_anywhere(&MetaOp::Follow(Box::new(next.clone()))).await.map_err(|_| FollowError::Unknown)?;
         wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().followed().version >= next.version).await;
         Ok(())
@@ -68,18 +68,18 @@ impl ClusterSettings {
         topology: &Topology,
         source: &FollowSource,
         is_cluster: bool,
-    ) -> Result<(), FollowError> {
+    ) -> Result<(), FollowRefusal> {
         let (known, is_new) = (topology.followed(), !topology.follows_streams());
         if topology.level() < STREAMS_LEVEL {
-            return Err(FollowError::StreamsLevel);
+            return Err(FollowRefusal::StreamsLevel);
         } else if (is_new && self.follow_status().await.is_some()) || (!is_new && known.is_cluster != is_cluster) {
-            return Err(FollowError::OtherKind);
+            return Err(FollowRefusal::OtherKind);
         } else if is_new && topology.is_reshaping() {
-            return Err(FollowError::Reshaping);
+            return Err(FollowRefusal::Reshaping);
         } else if is_new {
             let is_vacant = self.tell_groups(topology, known).await?.iter().all(|answer| answer.is_vacant);
             if !is_vacant || topology.libraries().iter().next().is_some() {
-                return Err(FollowError::NotEmpty);
+                return Err(FollowError::NotEmpty.into());
             }
         }
         let next = known.with(&|next| next.start(source, is_cluster));
@@ -91,17 +91,17 @@ impl ClusterSettings {
         if is_new {
             self.end_streams(&self.replicas.newest_topology()).await?;
         }
-        Err(FollowError::NotEmpty)
+        Err(FollowError::NotEmpty.into())
     }
 
     /// § This is logged even if nothing seems to be followed, because this node's topology may be outdated.
-    async fn end_streams(&self, topology: &Topology) -> Result<(), FollowError> {
+    async fn end_streams(&self, topology: &Topology) -> Result<(), FollowRefusal> {
         if topology.level() < STREAMS_LEVEL {
             return Ok(());
         }
         let next = topology.followed().with(&Followed::end);
         self.record_followed(&next).await?;
-        self.tell_groups(topology, &next).await.map(drop)
+        Ok(self.tell_groups(topology, &next).await.map(drop)?)
     }
 
     async fn tell_groups(&self, topology: &Topology, followed: &Followed) -> Result<Vec<StreamAnswer>, FollowError> {

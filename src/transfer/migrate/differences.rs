@@ -26,8 +26,6 @@ const SETTINGS: [(&str, Scope, Notable); 7] = [
 ];
 /// Replicas and migrations send these; applications do not.
 const INTERNAL_COMMANDS: [&str; 2] = ["psync", "restore-asking"];
-/// Valkey lists this rule for every user who may use all databases, as every user of Kvorum may.
-const ALL_DATABASES: &[u8] = b"alldbs";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
@@ -177,7 +175,7 @@ fn users(reply: Frame) -> Users {
         let Frame::Bulk(line) = line else { return None };
         let mut words = split_words(&line).skip(1);
         let name = words.next()?.to_vec();
-        let rules: Vec<_> = words.filter(|rule| *rule != ALL_DATABASES).collect();
+        let rules: Vec<_> = words.collect();
         Some((name, User::new(PubsubDefault::Resetchannels).with(&rules, PubsubDefault::Resetchannels)))
     };
     lines.into_iter().filter_map(parse).collect_tree()

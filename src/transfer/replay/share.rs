@@ -16,7 +16,7 @@ pub struct Share {
 }
 
 impl Share {
-    pub fn is_shard(&self) -> bool {
+    pub fn is_of_cluster(&self) -> bool {
         self.topology.followed().is_cluster
     }
 
@@ -27,7 +27,7 @@ impl Share {
 
     /// Whether a shard sends this only while it gives or takes slots.
     pub(super) fn is_move(&self, args: &Args<'_>) -> bool {
-        self.is_shard()
+        self.is_of_cluster()
             && ["restore-asking", "cluster", "trimslots"]
                 .iter()
                 .any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()))

@@ -183,7 +183,7 @@ impl Writes {
 
     /// § A shard's flush empties only its own key slots.
     fn add_flush(&mut self, row: &Row, code: OpCode) -> Result<(), ReplayError> {
-        let shard = self.share.clone().filter(|share| share.is_shard());
+        let shard = self.share.clone().filter(|share| share.is_of_cluster());
         self.encode(row, if shard.is_some() { OpCode::FLUSH_SLOTS } else { code }, KeySlot::of_key(b""), |op| {
             shard.iter().for_each(|shard| plan_flush_of(&shard.key_slots, code == OpCode::FLUSH_ALL, op));
             Ok(())
