@@ -122,7 +122,7 @@ fn migrate_through_faults(program: &str, flags: &[&str]) {
     let said = succeed(&cluster, &["migrate", &url(&source.nodes[1]), "--yes"]);
     assert!(said.contains("Cut over.") && said.contains("could not save"), "{said}");
     load.check(&cluster, || assert_has_shards(&source, &cluster.nodes[2]));
-    assert_eq!(say(&mut cluster.nodes[0].connect(), "FCALL answer 0"), source.say(0, "FCALL answer 0"));
+    assert_eq!(say(&mut cluster.nodes[0].connect(), "FCALL answer 0"), "42");
     source.fail_over();
     assert!(source.say(0, "SET b v").starts_with("NOREPLICAS"));
     assert!(succeed(&cluster, &["migrate", &address, "--yes"]).contains("cut over before"));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::command::parse::Argv;
 use crate::command::spec::job::Job;
 use crate::command::spec::read_view::{Db, ViewFn};
-use crate::keyspace::{Bucket, Entry, Place, Time};
+use crate::keyspace::{Bucket, Entry, Place, SPILLED_BYTES_MAX, Time};
 use crate::protocol::{OwnedArgs, Reply};
 
 pub(crate) struct ColdRead {
@@ -19,6 +19,8 @@ pub(crate) struct ColdRead {
     missing: Vec<Missing>,
     /// The length of the cold strings.
     pub bytes: usize,
+    /// The length of the other strings that may spill. The clones keep them in memory, and the reply may copy them.
+    pub hot_bytes: usize,
 }
 
 struct Missing {
@@ -42,8 +44,10 @@ impl ColdRead {
         let missing: Vec<_> = found.iter().filter_map(missing_of).collect();
         let bucket = Entry::detach(&found.iter().map(|(_, entry)| *entry).collect::<Vec<_>>());
         let bytes = missing.iter().map(|missing| missing.place.bytes().len()).sum();
+        let hot = found.iter().filter(|(_, entry)| entry.is_string() && entry.place().is_none());
+        let hot_bytes = hot.map(|(_, entry)| entry.value_len()).filter(|bytes| *bytes <= SPILLED_BYTES_MAX).sum();
         time.marking.untouched = true;
-        Job::of_cold(Self { function, words: args.to_owned_words(), time, bucket, missing, bytes })
+        Job::of_cold(Self { function, words: args.to_owned_words(), time, bucket, missing, bytes, hot_bytes })
     }
 
     /// None once the strings are filled in.

@@ -115,11 +115,16 @@ impl ApplyRoom {
         let mut left = self.unmeasured_bytes.load(Relaxed);
         if left < guessed_bytes {
             let balance = self.ledger.measure();
-            let spare_bytes = self.room_bytes(&balance) - signed(balance.reserve_bytes / 2);
+            let spare_bytes = self.room_bytes(&balance) - signed(self.margin_bytes(balance.reserve_bytes));
             left = (spare_bytes.max(0).unsigned_abs() / UNMEASURED_PART).min(balance.reserve_bytes);
         }
         self.unmeasured_bytes.store(left.saturating_sub(guessed_bytes), Relaxed);
         left >= guessed_bytes
+    }
+
+    /// With less room than this, a replica frees what it can. The sweep leaves gaps all the time, so that begins sooner.
+    fn margin_bytes(&self, reserve_bytes: u64) -> u64 {
+        if self.sweep.get().is_some() { reserve_bytes } else { reserve_bytes / 2 }
     }
 
     fn room_bytes(&self, balance: &Balance) -> i64 {
@@ -195,9 +200,10 @@ impl GroupState {
         let bound = move || bounded_bytes(&state.keyspace, index, &shared);
         let bytes_max =
             if batch.0.len() as u64 <= READ_BYTES_MAX { bound() } else { Box::pin(thread.run(bound)).await? };
-        if let Some(claim) =
-            self.room.claim(bytes_max.saturating_add(cold_bytes), self.room.ledger.balance().reserve_bytes / 2)
-        {
+        if let Some(claim) = self.room.claim(
+            bytes_max.saturating_add(cold_bytes),
+            self.room.margin_bytes(self.room.ledger.balance().reserve_bytes),
+        ) {
             return Ok(claim);
         }
         let (state, batch) = (self.clone(), batch.clone());
@@ -211,7 +217,10 @@ impl GroupState {
 
     /// The memory of the cold strings that the batch needs. A replica that has outrun the sweep first waits for it.
     async fn size_fetch(self: &Arc<Self>, batch: &Batch, thread: Thread) -> io::Result<u64> {
-        self.room.await_sweep(thread).await?;
+        // § A log in memory would grow meanwhile. Only a wait for room keeps new entries out.
+        if !self.has_replayed() || self.room.log.as_ref().is_some_and(GroupLog::is_on_disk) {
+            self.room.await_sweep(thread).await?;
+        }
         let (state, shared) = (self.clone(), batch.clone());
         let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
         if batch.0.len() as u64 <= READ_BYTES_MAX { Ok(size()) } else { thread.run(size).await }
@@ -253,7 +262,7 @@ impl GroupState {
             thread.run(move || size())
         };
         let mut bytes = measure().await?;
-        if let Some(claim) = room.claim(bytes, reserve_bytes / 2) {
+        if let Some(claim) = room.claim(bytes, room.margin_bytes(reserve_bytes)) {
             return Ok(claim);
         }
         self.give_back(thread).await?;

@@ -16,9 +16,10 @@ pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) -> O
     let (mut bytes, mut place_count) = (0, 0);
     jobs.retain_mut(|job| {
         let Some(read) = job.cold_read().filter(|read| read.places().len() > 0) else { return false };
-        let fits = bytes == 0 || bytes + read.bytes <= FETCHED_BYTES_AT_ONCE;
+        let own_bytes = read.bytes + read.hot_bytes;
+        let fits = bytes == 0 || bytes + own_bytes <= FETCHED_BYTES_AT_ONCE;
         if fits {
-            (bytes, place_count) = (bytes + read.bytes, place_count + read.places().len());
+            (bytes, place_count) = (bytes + own_bytes, place_count + read.places().len());
         }
         fits
     });

@@ -13,7 +13,7 @@ const SMALL_BYTES_MAX: u64 = 512 << 10;
 /// What has been read is copied while its buffer grows, and again on its way into an op.
 const COPY_COUNT: u64 = 2;
 
-pub struct Intake<'a> {
+pub(super) struct Intake<'a> {
     link: &'a Link,
     spool: &'a Spool,
     /// Of the present key or command.

@@ -64,8 +64,11 @@ impl ReplyMeter for Meter {
         }
         let (room, mut waited) = (&account.budget().room, Duration::ZERO);
         while bytes > room.spare_bytes() || !room.replies.add(bytes) {
-            // Writes would wait behind a reply that takes the working room by itself.
-            if waited >= PATIENCE || (total as u64 > room.ledger.working_bytes() / 2 && waited >= LARGE_WAIT_MAX) {
+            // Writes would wait behind a reply that takes the working room by itself, unless the sweep makes more.
+            let balance = room.ledger.balance();
+            let is_swept = balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > balance.working_bytes;
+            if waited >= PATIENCE || (total as u64 > balance.working_bytes / 2 && !is_swept && waited >= LARGE_WAIT_MAX)
+            {
                 return false;
             }
             room.ledger.note_awaited();
