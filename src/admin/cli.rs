@@ -85,7 +85,7 @@ enum Command {
     /// The cluster keeps serving. The file has every write that was acknowledged before the command began.
     ///
     /// With --data-dir it needs no running cluster: it saves what the directories hold, or held at an earlier time.
-    Backup(BackupFlags),
+    Backup(Box<BackupFlags>),
     /// Print a script that completes commands and flags in a shell.
     ///
     /// For example, add this to ~/.bashrc: source <(kvorum completions bash)

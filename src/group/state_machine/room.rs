@@ -122,7 +122,7 @@ impl ApplyRoom {
         left >= guessed_bytes
     }
 
-    /// With less room than this, a replica frees what it can. The sweep leaves gaps all the time, so that begins sooner.
+    /// With less room than this, a replica frees what it can. A sweep keeps leaving gaps, so that begins sooner.
     fn margin_bytes(&self, reserve_bytes: u64) -> u64 {
         if self.sweep.get().is_some() { reserve_bytes } else { reserve_bytes / 2 }
     }
