@@ -56,12 +56,12 @@ impl Load {
     /// The cluster goes on from exactly the acknowledged counts.
     fn check(self, cluster: &Cluster, compare: impl FnOnce()) {
         self.stop.store(true, Relaxed);
-        let (counts, mut client) = (self.writer.join().unwrap(), cluster.client());
+        let (counts, mut client) = (self.writer.join().expect("the writer ends"), cluster.client());
         compare();
         assert!(counts[0] > 0);
         for (tag, count) in counts.into_iter().enumerate() {
             assert_eq!(
-                client.call(&["INCR", &format!("{{{tag}}}count")]).unwrap(),
+                client.call(&["INCR", &format!("{{{tag}}}count")]).expect("it answers"),
                 Reply::Integer(count + 1),
                 "tag {tag}"
             );
