@@ -273,7 +273,9 @@ impl GroupState {
             if entry.is_some_and(|entry| self.refilled.takes(entry)) {
                 break Claim(None);
             }
-            if let Some(claim) = room.claim(bytes, spare_bytes) {
+            // § The leader's next window of entries arrives unasked, and takes several megabytes.
+            let leaves_reserve = room.sweep.get().is_some_and(|sweep| sweep.is_worth_awaiting());
+            if let Some(claim) = room.claim(bytes, if leaves_reserve { reserve_bytes / 4 * 3 } else { spare_bytes }) {
                 break claim;
             }
             if began.elapsed() >= next_measurement {

@@ -113,6 +113,11 @@ impl Sweep {
         self.is_overfull.load(Relaxed)
     }
 
+    /// Whether a replica without room should keep out of the reserve: strings will spill, or nobody waits for it.
+    pub fn is_worth_awaiting(&self) -> bool {
+        self.stands_aside.load(Relaxed) || !self.is_stuck.load(Relaxed)
+    }
+
     /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the
     /// sweep would leave behind them do not count as room.
     pub fn is_behind(&self) -> bool {

@@ -22,6 +22,10 @@ impl Backlog {
         Unwritten(Arc::clone(self))
     }
 
+    pub fn is_empty(&self) -> bool {
+        *self.left_count.borrow() >= self.entered_count.load(Ordering::Relaxed)
+    }
+
     /// Resolves when the appends that wait now have left. Later appends are not waited for.
     pub fn cleared(&self) -> impl Future<Output = ()> + Send + use<> {
         let (entered_count, mut left) = (self.entered_count.load(Ordering::Relaxed), self.left_count.subscribe());

@@ -26,6 +26,7 @@ use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::collections::SortedMap;
+use crate::ledger::signed;
 use crate::planted::{self, Bug};
 use crate::raft::disk::JOIN_ANEW;
 use crate::raft::types::{Entry, LogId, Vote};
@@ -207,7 +208,7 @@ impl<'a> Inbound<'a> {
                     // accepted. So are entries that the log already has, from which a new leader learns this replica's
                     // position.
                     self.link.refuse(request, Refusal::NoSpace);
-                } else if registered.progress.get().is_some_and(|progress| progress.is_short_of_memory())
+                } else if self.lacks_memory_for(&registered, &append)
                     && brings_ops(&append.entries, registered.port.last_log_id())
                 {
                     // § The log of a replica that waits for memory must not grow meanwhile.
@@ -267,6 +268,24 @@ impl<'a> Inbound<'a> {
             let _ = to.place.failed.try_send(reason);
         }
         is_other
+    }
+
+    /// § A leader does not slow down for a replica that lags or gives no credit. While that replica's apply frees
+    /// memory or waits for the spill disk, its log could take the rest of the reserve.
+    fn lacks_memory_for(&self, registered: &Registered, append: &codec::AppendRequest) -> bool {
+        /// With fewer committed entries to apply, a replica takes more. Those may be the deletions that it needs.
+        const BACKLOG_ENTRIES_MIN: u64 = 4;
+        let Some(progress) = registered.progress.get() else { return false };
+        let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
+        let backlog_end = index(progress.applied()) + BACKLOG_ENTRIES_MIN;
+        let is_spent = || {
+            let balance = self.shared.ledger().measure();
+            balance.last_room_bytes() < signed(balance.reserve_bytes / 4)
+        };
+        progress.is_short_of_memory()
+            || (index(append.prev_log_id.min(append.leader_commit)) >= backlog_end
+                && (!registered.backlog.is_empty() || index(registered.port.last_log_id()) >= backlog_end)
+                && is_spent())
     }
 
     fn append(&mut self, registered: Arc<Registered>, header: Header, mut append: codec::AppendRequest) {
