@@ -69,7 +69,10 @@ fn an_import_during_an_atomic_slot_move_of_valkey_says_to_wait() {
     ask(&mut from.connect(), "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
     ask(&mut from.connect(), &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 4000 NODE {id}"));
     wait_for(&from, "waiting-to-pause");
-    fail(&cluster, &["import", &url], "Valkey was moving slots");
+    fail(&cluster, &["import", &url], "is moving slots");
+    ask(&mut to.connect(), "SAVE");
+    let directory = ask(&mut to.connect(), "CONFIG GET dir").items()[1].text();
+    fail(&cluster, &["import", &format!("{directory}/dump.rdb")], "Valkey was moving slots");
     ask(&mut from.connect(), "DEBUG SLOTMIGRATION PREVENT-PAUSE 0");
     wait_for(&from, "success");
     wait_for(&to, "success");
