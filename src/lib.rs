@@ -36,14 +36,15 @@
 //! | 6 | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
 //! | 7 | `replication` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
 //! | 8 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
-//! | 8 | `files` | configuration files, and records of what a node was started with |
-//! | 9 | [`server`] | client connections, pipelines, the commands that a node answers itself |
-//! | 9 | `client` | the connection of the operator's commands to a server |
-//! | 10 | `web` | the HTTP port: probes, metrics, the status page and the API |
-//! | 10 | `transfer` | imports, backups, and following a Redis |
-//! | 11 | [`node`] | wiring the layers together; starting and stopping them in order |
-//! | 12 | [`admin`] | the command line |
-//! | 12 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
+//! | 8 | `files` | configuration files, records of what a node was started with, spools |
+//! | 9 | `standby` | following another Kvorum cluster, and taking its place |
+//! | 10 | [`server`] | client connections, pipelines, the commands that a node answers itself |
+//! | 10 | `client` | the connection of the operator's commands to a server |
+//! | 11 | `web` | the HTTP port: probes, metrics, the status page and the API |
+//! | 11 | `transfer` | imports, backups, and following a Redis |
+//! | 12 | [`node`] | wiring the layers together; starting and stopping them in order |
+//! | 13 | [`admin`] | the command line |
+//! | 13 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where
 //! the long-lived tasks are. `docs/internals/contributing.md` shows how to add a command.
@@ -87,6 +88,7 @@ pub mod server;
 mod simulation;
 pub mod slot;
 mod spill;
+mod standby;
 mod task;
 pub mod tls;
 mod transfer;

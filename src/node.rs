@@ -20,6 +20,7 @@
 //! | HTTP | sockets | serves the pages and the API | `web/http.rs` |
 //! | health, metrics | timers | refreshes the HTTP pages | `web/node_pages.rs` |
 //! | link to Redis | leaderships, REPLICAOF | runs the link's two threads on a leader | `transfer/follow/` |
+//! | standby | topologies, leaderships | logs roles, runs links and promotions | `standby/supervisor.rs` |
 //! | scheduler | a timer | plans, if this node leads the meta group | `rebalance/scheduler.rs` |
 //! | resets | a timer, a fenced group | replaces groups without a quorum, likewise | `rebalance/resets.rs` |
 //! | membership driver | a timer | changes the groups that this node leads | `rebalance/driver.rs` |
@@ -55,6 +56,7 @@ mod resident;
 mod rollback;
 mod serving;
 mod spilling;
+mod standby_of;
 mod stopping;
 mod surroundings;
 mod users;
@@ -74,6 +76,7 @@ use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::raft::{self, RealDisk};
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::standby::{Site, dial_by_tcp};
 use crate::task::{self, Spawn};
 use crate::web::{Health, keep_metrics, responder, serve_pages, watch_health};
 use crate::workers::Workers;
@@ -283,6 +286,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(crate::server::run_saves(shared.clone()));
     background.start(crate::transfer::keep_link(shared.clone()));
     background.start(replication.settings.clone().keep_cursors());
+    background.start(Site::new(replication.clone(), config, dial_by_tcp(config)).supervise());
     background.start(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.start(replication.members.clone().record_mode(is_plain));

@@ -118,6 +118,12 @@ pub enum Bug {
     ColdChecksumIsIgnored,
     /// A write's peak leaves out the strings that only a follower has to fetch.
     PeakWithoutFetch,
+    /// A standby logs the source's ops and its cursor in two entries.
+    BatchAppliedTwice,
+    /// A standby applies the ops of a slot's taker before the giver's last ops.
+    SlotTakenOverEarly,
+    /// The source is told to take writes again before the standby has logged that its promotion is cancelled.
+    SealLiftedEarly,
 }
 
 /// Whether the guarantee is left out.

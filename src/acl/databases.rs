@@ -43,7 +43,7 @@ impl DatabaseSet {
             return if row.name == "swapdb" { Self::NONE } else { Self::of(selected) };
         };
         // § These show or replace the contents of every database. Valkey restricts only FLUSHALL.
-        if matches!(command, C::Flushall | C::Sync | C::Replicaof | C::Monitor | C::Debug)
+        if matches!(command, C::Flushall | C::Sync | C::Replicaof | C::Standby | C::Monitor | C::Debug)
             || matches!(command, C::Slowlog(SlowlogCommand::Get))
         {
             return Self::ALL;

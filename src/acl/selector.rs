@@ -131,7 +131,9 @@ impl Selector {
     /// `steps` is what is left of the request's budget for pattern matching.
     pub(super) fn check(&self, row: &Row, args: &Args<'_>, database: u8, steps: &mut usize) -> Result<(), Objection> {
         self.databases.check(row, args, database)?;
-        if !self.commands.allows(row, args) {
+        // § STANDBY hands out every key without naming one.
+        let lacks_keys = matches!(row.run, Run::Node(NodeCommand::Standby)) && !self.reads_all_keys();
+        if lacks_keys || !self.commands.allows(row, args) {
             return Err((DenialReason::Command, 0));
         }
         for spec in row.key_specs.iter().filter(|spec| !spec.flags.contains(&KeyFlag::NotKey)) {

@@ -128,7 +128,8 @@ async fn drive(
             file.update_topology(&topology)?;
             return Ok(Formed { topology });
         }
-        let mut action = node.step(&probes, draw_seed());
+        let (seed, lack) = draw_seed(config);
+        let mut action = node.step(&probes, seed);
         if let Action::Found(plan) = &mut action {
             plan.set_level(level);
             zones.set(node.node, &config.zone);
@@ -137,6 +138,7 @@ async fn drive(
         }
         match action {
             Action::Wait(reason) => reporter.report(&reason),
+            Action::Found(_) if let Some(reason) = &lack => reporter.note(reason),
             // Nothing to send: peers read the plan from this node's answer to their probes.
             Action::SendPlan(_) => (),
             Action::Found(plan) | Action::AcceptPlan(plan) => {
@@ -235,13 +237,15 @@ fn founded<'a>(node: &'a FormingNode, probes: &BTreeMap<Address, Probe>) -> Opti
     probes.values().any(exists).then_some(plan)
 }
 
-fn draw_seed() -> PlanSeed {
+/// Also says why no cluster may be founded with it yet, if that is so.
+fn draw_seed(config: &FormationConfig) -> (PlanSeed, Option<String>) {
     let bytes: [u8; 32] = random::draw();
     let mut hash_secret = [0; 4];
     for (word, chunk) in hash_secret.iter_mut().zip(bytes.chunks(8)) {
         *word = u64::from_le_bytes(chunk.try_into().expect("chunks of eight"));
     }
-    PlanSeed { cluster_id: ClusterId::random(), hash_secret }
+    let given = config.hash_secret.as_ref().map_or(Ok(hash_secret), |secret| secret.borrow().clone());
+    (PlanSeed { cluster_id: ClusterId::random(), hash_secret: given.clone().unwrap_or(hash_secret) }, given.err())
 }
 
 /// A forming node's answer: the probe, the highest feature level that the node knows, and its zone. Release 0.1 sends

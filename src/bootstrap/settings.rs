@@ -29,6 +29,8 @@ pub struct FormationConfig {
     /// Receives a description of what this node is waiting for.
     pub waits: watch::Sender<String>,
     pub tls: Tls,
+    /// A standby is founded with its source's secret. The error says why that is not known yet.
+    pub(crate) hash_secret: Option<watch::Receiver<Result<[u64; 4], String>>>,
 }
 
 impl FormationConfig {

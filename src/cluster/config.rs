@@ -110,7 +110,7 @@ impl Topology {
     /// append this at the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
-        let uses_level_5 = self.followed.version > 0;
+        let uses_level_5 = self.followed.version > 0 || self.pairing.version > 0;
         let uses_level_4 = uses_level_5 || *self.indexes != StoredIndexes::default();
         let uses_level_3 =
             uses_level_4 || *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();
@@ -129,7 +129,7 @@ impl Topology {
             bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.indexes, bytes));
         }
         if uses_level_5 {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.followed, bytes));
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&(&*self.followed, &*self.pairing), bytes));
         }
         bytes.expect("numbers and texts encode")
     }
@@ -146,7 +146,7 @@ impl Topology {
                 (*Arc::make_mut(&mut self.indexes), rest) = postcard::take_from_bytes(rest)?;
             }
             if !rest.is_empty() {
-                self.followed = Arc::new(postcard::from_bytes(rest)?);
+                (*Arc::make_mut(&mut self.followed), *Arc::make_mut(&mut self.pairing)) = postcard::from_bytes(rest)?;
             }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);

@@ -106,10 +106,10 @@ impl Topology {
     }
 
     /// The most groups that the cluster should keep. `None`: the founding count is in force, and those groups exist,
-    /// or the cluster follows streams.
+    /// or the cluster keeps its shape.
     pub(super) fn wished_groups(&self) -> Option<usize> {
         match self.group_count() {
-            GroupCount::Auto | GroupCount::Fixed(_) if self.follows_streams() => None,
+            GroupCount::Auto | GroupCount::Fixed(_) if self.keeps_shape() => None,
             GroupCount::Auto => Some(self.staying().count().clamp(1, SLOT_COUNT)),
             GroupCount::Fixed(count) => self.is_group_count_set().then_some(count as usize),
         }

@@ -146,6 +146,19 @@ impl StoredIndexes {
         Ok(())
     }
 
+    /// An index with the same definition keeps its id, and so is not built again.
+    pub(super) fn copy(&mut self, source: &Self) {
+        let before = self.clone();
+        self.by_name.retain(|name, own| source.by_name.get(name).is_some_and(|theirs| theirs.words == own.words));
+        for (name, index) in &source.by_name {
+            if !self.by_name.contains_key(name) {
+                self.insert(name.clone(), &index.words);
+            }
+        }
+        self.aliases.clone_from(&source.aliases);
+        self.version += u64::from(*self != before);
+    }
+
     fn apply(&mut self, change: &IndexChange) {
         let result = self.try_edit(&change.edit);
         self.receipts.push_back((change.request, result));

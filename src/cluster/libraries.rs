@@ -153,6 +153,11 @@ impl Libraries {
         Some(receipt.result.clone().map(drop))
     }
 
+    pub(super) fn copy(&mut self, source: &Self) {
+        self.version += u64::from(source.by_name != self.by_name);
+        self.by_name.clone_from(&source.by_name);
+    }
+
     fn apply(&mut self, change: &LibraryChange) {
         let checksum = crc32fast::hash(&postcard::to_stdvec(&change.edit).expect("numbers and texts encode"));
         let result = match self.edited(&change.edit) {

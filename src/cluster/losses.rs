@@ -111,6 +111,7 @@ impl Topology {
         let held = self.placed_by_hand.remove(&old);
         self.placed_by_hand.extend(held.map(|slots| (new, slots)));
         self.end_moves(old, new);
+        self.count_reset();
         self.remove_group(old);
         Ok(MetaOutcome::Changed)
     }

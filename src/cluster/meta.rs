@@ -236,6 +236,13 @@ pub enum MetaOp {
     },
     /// Replaces the record of the source that is followed in streams.
     Follow(Box<Followed>),
+    /// Replaces the record of the cluster's part in a pair of a source and its standby.
+    Pair(Box<super::Pairing>),
+    /// A standby takes its source's functions, indexes and users. Valid only for this generation of its role.
+    CopyDefinitions {
+        generation: u64,
+        definitions: Box<super::Definitions>,
+    },
 }
 
 /// What an applied entry did.
@@ -338,6 +345,8 @@ pub enum MetaError {
     Following,
     #[error("the cluster or its source has changed meanwhile")]
     FollowOutdated,
+    #[error("the cluster is a standby or is sealed, and keeps its slots, groups, functions and indexes meanwhile")]
+    NotPrimary,
 }
 
 impl MetaOp {
@@ -384,6 +393,7 @@ impl MetaOp {
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
             Self::KeepOneGroup { .. } => RULES_ACROSS_SLOTS_LEVEL,
             Self::Follow(_) => STREAMS_LEVEL,
+            Self::Pair(_) | Self::CopyDefinitions { .. } => super::STANDBY_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
             Self::Order { .. } => ORDER_LEVEL,

@@ -43,9 +43,10 @@ pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> R
 impl Topology {
     /// Applies one entry. Every change raises the epoch by one; an error or `Unchanged` leaves everything as it was.
     pub fn apply(&mut self, op: &MetaOp) -> Result<MetaOutcome, MetaError> {
-        let outcome = match op {
-            MetaOp::StartMoves { .. } if self.follows_streams() => return Err(MetaError::Following),
+        let outcome = match self.check_role(op)? {
             MetaOp::Follow(next) => self.follow(next)?,
+            MetaOp::Pair(next) => self.pair(next)?,
+            MetaOp::CopyDefinitions { generation, definitions } => self.copy_definitions(*generation, definitions),
             MetaOp::Found(plan) if plan.topology().cluster_id == self.cluster_id => MetaOutcome::Unchanged,
             MetaOp::Found(_) => return Err(MetaError::AlreadyFounded(self.cluster_id)),
             MetaOp::Join { node, info, settings } => self.join(*node, info, *settings)?,
@@ -64,9 +65,7 @@ impl Topology {
             MetaOp::Drain { node, successor, gone } => self.drain(*node, *successor, *gone)?,
             MetaOp::PauseRebalance => self.set_paused(true),
             MetaOp::ResumeRebalance => self.set_paused(false),
-            MetaOp::StartMoves { first, to, slots, why: _, by_hand } => {
-                self.start_moves(*first, *to, slots, *by_hand)?
-            }
+            MetaOp::StartMoves { first, to, slots, by_hand, .. } => self.start_moves(*first, *to, slots, *by_hand)?,
             MetaOp::CommitMove { id } => self.commit_move(*id)?,
             MetaOp::AbortMove { id, again } => self.abort_move(*id, *again)?,
             MetaOp::FinishMove { id, end } => self.finish_move(*id, *end)?,
@@ -110,6 +109,19 @@ impl Topology {
             MetaOp::Order { request, order } => return self.carry_out(*request, *order),
         };
         Ok(self.conclude(outcome))
+    }
+
+    /// Refuses the ops that only a cluster may take which follows nothing.
+    fn check_role<'a>(&self, op: &'a MetaOp) -> Result<&'a MetaOp, MetaError> {
+        let reshapes = matches!(op, MetaOp::StartMoves { .. } | MetaOp::Follow(_));
+        let defines = matches!(op, MetaOp::ChangeLibraries(_) | MetaOp::ChangeIndexes(_));
+        if matches!(op, MetaOp::StartMoves { .. }) && self.follows_streams() {
+            Err(MetaError::Following)
+        } else if (reshapes && !self.is_primary()) || (defines && self.is_read_only()) {
+            Err(MetaError::NotPrimary)
+        } else {
+            Ok(op)
+        }
     }
 
     fn conclude(&mut self, outcome: MetaOutcome) -> MetaOutcome {

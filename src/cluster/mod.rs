@@ -4,6 +4,7 @@ mod changes;
 #[cfg(test)]
 mod changes_tests;
 mod config;
+mod definitions;
 mod events;
 #[cfg(test)]
 mod fixture;
@@ -29,6 +30,8 @@ mod moves;
 #[cfg(test)]
 mod moves_tests;
 mod orders;
+mod pair_status;
+mod pairing;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
@@ -44,6 +47,7 @@ mod zones;
 
 pub use changes::{Absence, Draining};
 pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
+pub(crate) use definitions::Definitions;
 pub use events::Event;
 #[cfg(test)]
 pub(crate) use fixture::{
@@ -78,6 +82,8 @@ pub use move_jobs::SLOTS_NAMED;
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
 pub use orders::Order;
+pub(crate) use pair_status::{PairStatus, PromotionStep, RoleName, StandbyStatus};
+pub(crate) use pairing::{Counterpart, Errand, Lineage, Login, Pairing, Promotion, Role, STANDBY_LEVEL, Task};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub(crate) use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
 pub use route::{Route, RouteTable};

@@ -260,6 +260,7 @@ fn lay_out(
         proxies: Default::default(),
         last_backup: None,
         followed: Default::default(),
+        pairing: Default::default(),
         zones: Zones::default(),
         indexes: std::sync::Arc::default(),
     };

@@ -54,6 +54,9 @@ pub struct ClusterStatus {
     /// Its shards, if it is followed in streams.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) streams: Vec<super::StreamStatus>,
+    /// `None` unless the cluster has had a standby, or has been one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pair: Option<super::PairStatus>,
     /// From the asked node, and from each server that answers. Releases before 0.5 report none.
     #[serde(default)]
     pub(crate) conditions: Vec<NodeCondition>,

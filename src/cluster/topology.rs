@@ -147,6 +147,9 @@ pub struct Topology {
     /// Encoded after `indexes`, once it is in use.
     #[serde(skip)]
     pub(super) followed: Arc<Followed>,
+    /// Encoded together with `followed`.
+    #[serde(skip)]
+    pub(super) pairing: Arc<super::Pairing>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

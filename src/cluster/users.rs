@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::collections::CollectTree;
+
 use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
@@ -122,6 +124,13 @@ impl StoredUsers {
         }
         next.version += u64::from(next.by_name != self.by_name);
         next
+    }
+
+    /// § The default user stays if the source stores none, since deleting it could open the cluster.
+    pub(super) fn copy(&mut self, source: &Self) {
+        let deleted = self.iter().filter(|(name, _)| *name != b"default").map(|(name, _)| (name.to_vec(), None));
+        let copied = source.iter().map(|(name, user)| (name.to_vec(), Some(user.rules.clone())));
+        *self = self.edited(&deleted.chain(copied).collect_tree());
     }
 
     fn apply(&mut self, change: &UserChange) -> UserOutcome {

@@ -55,6 +55,8 @@ pub struct EntryFacts {
     pub seq: u64,
     /// The feature level that the entry is logged with, which selects what its ops mean.
     pub level: u16,
+    /// Added to an op's number, which seeds its random choices. Only a standby's numbers differ from the first run's.
+    pub op_shift: u32,
 }
 
 /// A batch that is not a run of ops.
@@ -213,7 +215,7 @@ pub fn key_slots_of(batch: &[u8]) -> Vec<KeySlot> {
 ///
 /// Panics if the op cannot be read: see the top of this file.
 pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace, reply: &mut Reply) -> Applied<()> {
-    let entry = EntryFacts { stamp, seq: position.index, level: LATEST_LEVEL };
+    let entry = EntryFacts { stamp, seq: position.index, level: LATEST_LEVEL, op_shift: 0 };
     apply_or_wait(op, position, entry, keyspace, reply, &mut None)
 }
 
@@ -237,7 +239,7 @@ pub fn apply_or_wait(
 fn try_apply(
     op: &Op,
     position: Position,
-    EntryFacts { stamp, seq, level }: EntryFacts,
+    EntryFacts { stamp, seq, level, op_shift }: EntryFacts,
     keyspace: &Keyspace,
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
@@ -270,8 +272,13 @@ fn try_apply(
             let joint = joint.or_else(|| op.is_joint.then(|| split_joint(op)));
             let (key_slots, body) =
                 joint.as_ref().map_or((from_ref(&op.key_slot), &op.body), |(all, body)| (all, body));
-            let occasion =
-                Occasion { database: op.database, number: (seq, position.op), stamp, level, body_bytes: body.len() };
+            let occasion = Occasion {
+                database: op.database,
+                number: (seq, position.op.wrapping_add(op_shift)),
+                stamp,
+                level,
+                body_bytes: body.len(),
+            };
             if body.len() > LARGE_BODY_BYTES_MIN && Outline::of(op).deletes_keys() {
                 return Ok(keyspace.apply_together(key_slots, position, |buckets| {
                     let mut db = DbMut::new(buckets, occasion);
@@ -506,7 +513,7 @@ mod tests {
             keyspace.set_state(key_slot().slot(), SlotState::Owned);
             let position = Position { index: keyspace.read(key_slot(), Bucket::position).index + 1, op: 0 };
             let op = Op { code, key_slot: key_slot(), body, database: 0, is_joint: false };
-            let entry = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL };
+            let entry = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
             let applied = try_apply(&op, position, entry, keyspace, &mut Reply::discard(), &mut None);
             assert!(matches!(applied, Ok(Applied::Done(())) | Err(DamagedBody)));
         });

@@ -130,7 +130,7 @@ impl<'a> OpRun<'a> {
     fn apply(
         &self,
         position: Position,
-        EntryFacts { stamp, seq, level }: EntryFacts,
+        EntryFacts { stamp, seq, level, op_shift }: EntryFacts,
         keyspace: &Keyspace,
         replies: &mut [i64],
     ) -> Applied<Result<(), WireError>> {
@@ -144,7 +144,8 @@ impl<'a> OpRun<'a> {
         }
         let last = Position { op: position.op + replies.len() as u32 - 1, ..position };
         let body_bytes = self.first.body.len();
-        let occasion = Occasion { database, number: (seq, position.op), stamp, level, body_bytes };
+        let occasion =
+            Occasion { database, number: (seq, position.op.wrapping_add(op_shift)), stamp, level, body_bytes };
         keyspace.apply_together(from_ref(&key_slot), last, |buckets| {
             (self.applier.apply)(self.key, &self.words, &mut DbMut::new(buckets, occasion), replies)
         })

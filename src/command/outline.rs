@@ -71,6 +71,11 @@ impl<'a> Outline<'a> {
         }
     }
 
+    /// Whether this release can apply the op.
+    pub(crate) fn is_known(self) -> bool {
+        table::applier(self.header.code).is_some()
+    }
+
     pub(crate) fn deletes_keys(self) -> bool {
         table::row_of(self.header.code).is_some_and(|row| row.deletes_keys())
     }

@@ -123,12 +123,18 @@ impl Config {
             ("log-bytes-max", self.log_bytes_max, MB, 1024 * GB),
             ("disk-free-min", self.disk_free_min, 0, 1024 * GB),
             ("move-rate-max", self.move_rate_max, MB, 1024 * GB),
+            ("standby-log-bytes", self.standby_log_bytes, 0, 1024 * GB),
             ("park-bytes-max", self.park_bytes_max, 64 * KB, 64 * GB),
             ("proto-max-bulk-len", self.proto_max_bulk_len, MB, 512 * MB),
             ("client-query-buffer-limit", self.client_query_buffer_limit, MB, 1024 * GB),
             ("client-output-limit", self.client_output_limit, MB, 1024 * GB),
             ("script-memory-limit", self.script_memory_limit, MB, 64 * GB),
         ];
+        if !self.standby_of.0.is_empty() && super::SourceUrl::parse_cluster(&self.standby_of.0).is_none() {
+            return Err("standby-of: give redis[s]://[[USER]:PASSWORD@]HOST:PORT, with at most 16 hosts".to_owned());
+        } else if !self.standby_of.0.is_empty() && self.replica_of().is_some() {
+            return Err("standby-of and replicaof exclude each other".to_owned());
+        }
         if self.spill_max.0 != 0 && !(128 * MB..=16384 * GB).contains(&self.spill_max.0) {
             return Err(format!(
                 "spill-max: {} is not between 128mb and 16384gb; 0 turns spilling off",

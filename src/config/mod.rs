@@ -25,6 +25,7 @@ mod time_span;
 mod tls;
 mod translate;
 mod units;
+mod url;
 mod zone;
 
 pub use environment::{Environment, setting_in};
@@ -45,3 +46,4 @@ pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
     Storage, Supervised, YesNo,
 };
+pub(crate) use url::{SOURCE_ADDRESS_COUNT_MAX, SourceUrl};

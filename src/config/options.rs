@@ -240,6 +240,14 @@ pub struct Config {
     /// Directory for those strings, on a local SSD. Nothing in it outlasts the process [default: data-dir].
     #[arg(long, value_name = "DIR", value_parser = parse_optional_path, help_heading = "Storage")]
     pub spill_dir: Option<PathBuf>,
+    /// Found this cluster as a standby of another: `redis[s]://[[USER]:PASSWORD@]HOST:PORT[,HOST:PORT...]`. Give it to
+    /// every founding node. Prefer KVORUM_STANDBY_OF or the config file, because flags are visible in process lists.
+    #[arg(long, default_value = "", value_name = "URL", hide_default_value = true, help_heading = "Storage")]
+    pub standby_of: Secret,
+    /// Log that each replica keeps while the cluster has a standby, as far as disk and memory allow. A standby that
+    /// falls further behind is copied again.
+    #[arg(long, default_value = "512mb", value_name = "SIZE", help_heading = "Storage")]
+    pub standby_log_bytes: ByteSize,
     /// Keep old snapshots and log files for this long, such as 6h, so that `kvorum backup --until` can go back that
     /// far. They are deleted earlier if the disk runs short. 0 keeps none.
     #[arg(long, default_value = "0", value_name = "DURATION", help_heading = "Storage")]
@@ -494,6 +502,11 @@ impl Config {
     /// The host and the port of the Redis to follow, with a space between them.
     pub(crate) fn replica_of(&self) -> Option<&str> {
         self.parameter("replicaof").filter(|words| !words.is_empty())
+    }
+
+    /// Whether the node's data is to come from a running Redis or Kvorum.
+    pub(crate) fn names_source(&self) -> bool {
+        self.replica_of().is_some() || !self.standby_of.0.is_empty()
     }
 
     /// The port that other nodes are told to connect to.

@@ -278,6 +278,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("memory-limit", |config| config.memory_limit.0.to_string()),
     started_with("disk-free-min", |config| config.disk_free_min.0.to_string()),
     started_with("spill-max", |config| config.spill_max.0.to_string()),
+    started_with("standby-log-bytes", |config| config.standby_log_bytes.0.to_string()),
     started_with("spill-dir", |config| path_text(config.spill_dir.as_deref())),
     started_with("history", |config| config.history.to_string()),
     started_with("move-rate-max", |config| config.move_rate_max.0.to_string()),

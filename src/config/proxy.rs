@@ -26,6 +26,8 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "disk-free-min",
             "spill-max",
             "spill-dir",
+            "standby-of",
+            "standby-log-bytes",
             "history",
         ],
     ),

@@ -12,6 +12,7 @@ mod flag_record;
 mod password_history;
 mod password_record;
 mod settings;
+mod spool;
 
 pub use backup_file::{PartialFile, is_backup, temporary_file};
 pub(crate) use backup_indexes::{INDEXES_FIELD, add_carried_indexes, indexes_field};
@@ -25,3 +26,4 @@ pub use settings::{
     arguments_as_text, load_proxy_settings, load_settings, read_password, settings_from_variables,
     settings_without_flags,
 };
+pub use spool::{BUFFER_BYTES, Spool};

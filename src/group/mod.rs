@@ -44,10 +44,14 @@ pub use replica::{
     Confirmation, Group, Heir, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Staleness, Timers,
     TransferError, Waiting, Watch,
 };
+pub(crate) use replica::{Extract, ExtractedEntry, SlotImage, SupplyError};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
 pub(crate) use state_machine::{
     BatchPlace, BatchResult, Cursor, FollowOp, GroupState, Head, ObserverCell, ResumePoint, SlotTable, StreamStep,
     Sweep, SweepSettings, apply_entry, newest_bucket, plan_flush_of, restore_offline,
+};
+pub(crate) use state_machine::{
+    CopyHead, LogPlace, Mode, PairChange, PairDuties, PairState, StandbyOps, Track, flushed_slots,
 };
 #[cfg(test)]
 pub use state_machine::{Witnessed, set_probe};

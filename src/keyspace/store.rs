@@ -205,6 +205,12 @@ impl Keyspace {
         self.context.cold.growing.store(0, Relaxed);
     }
 
+    /// Makes a slot's buckets absent until the next [`Self::set_state`], although its requests still come here.
+    pub(crate) fn hide(&self, slot: Slot) {
+        slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.set_state(SlotState::Absent)));
+        self.owned[slot.index() / 64].fetch_or(1 << (slot.index() % 64), Release);
+    }
+
     /// Whether requests for the slot may be tried here.
     pub fn owns(&self, slot: Slot) -> bool {
         self.owned[slot.index() / 64].load(Acquire) & 1 << (slot.index() % 64) != 0

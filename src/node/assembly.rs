@@ -80,6 +80,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         election_timeout,
         waits,
         tls: Tls::default(),
+        hash_secret: None,
     }
 }
 
@@ -159,6 +160,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     };
     let promised = promise::renew(&config.data_dir, timers.election_max)?;
     let seed = ReplicaSeed {
+        duties: Arc::new(crate::group::PairDuties::new(config.standby_log_bytes.0)),
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
         cycle: Arc::default(),
@@ -216,6 +218,7 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
         tasks.start(replication.members.clone().announce_address());
     }
     tasks.start(replication.reports.clone().report_memory());
+    tasks.start(replication.supply.clone().drop_idle_parcels());
     tasks
 }
 

@@ -64,7 +64,7 @@ impl FirstLoad {
         let (config, files) = (&loaded.config, RedisFiles::find(loaded));
         match record.membership {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
-            Membership::Empty if config.names_peers() || config.replica_of().is_some() => files.warn_of_skipping(),
+            Membership::Empty if config.names_peers() || config.names_source() => files.warn_of_skipping(),
             Membership::Empty => {
                 if let Some(dump) = files.into_newest()? {
                     raft::replace_file(&config.data_dir.join(MARKER_FILE), &[record.node.to_string().as_bytes()])?;
@@ -77,7 +77,8 @@ impl FirstLoad {
 
     /// § Call it before clients are accepted. They get LOADING until the load has ended, or `replicaof` is in force.
     pub fn announce(&self, shared: &Shared) {
-        shared.is_loading.store(self.0.is_some() || shared.config.replica_of().is_some(), Ordering::Release);
+        let awaits_source = shared.config.replica_of().is_some() || super::standby_of::is_pending(shared);
+        shared.is_loading.store(self.0.is_some() || awaits_source, Ordering::Release);
     }
 
     /// `None` if the node is told to stop first.

@@ -106,7 +106,9 @@ async fn find_cluster(
     check_no_copy_over(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
-    let (formed, open_port) = form_keeping_port(&mut file, formation, &listen).await?;
+    let mut formation = formation.clone();
+    let _fetching = (!file.record.is_member()).then(|| super::standby_of::fetch_secret(config, &mut formation));
+    let (formed, open_port) = form_keeping_port(&mut file, &formation, &listen).await?;
     Ok((log, file, formed.topology, open_port))
 }
 

@@ -27,6 +27,8 @@ use crate::replication::{LedGroup, Replication};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces `INTERVAL` while a step is in progress.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long an emptied group stays if the cluster has a standby.
+const STANDBY_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs the scheduler until the task is aborted. `node_down_after` is how long a node may be absent before its replicas
 /// are rebuilt elsewhere.
@@ -34,6 +36,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     let mut watch = Watch::new(node_down_after);
     let (mut looked, mut copied) = (Instant::now(), Instant::now());
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
+    let (mut moved, mut next_move) = (looked, replication.replicas.newest_topology().next_move());
     let mut batches = Batches::new(replication.replicas.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
@@ -45,6 +48,9 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         let watches = replication.meta.leads() && replication.replicas.is_founded();
         let topology = replication.replicas.newest_topology();
         batches.look(&topology);
+        if topology.moves().next().is_some() || topology.next_move() != next_move {
+            (moved, next_move) = (looked, topology.next_move());
+        }
         for op in watch.look(&topology, &replication.peers.reachable(), watches, passed) {
             propose(&replication, &op).await;
         }
@@ -62,12 +68,12 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         if let Some(level) = replication.peers.next_level().filter(|_| leads) {
             propose(&replication, &MetaOp::RaiseLevel { level }).await;
         }
-        busy = leads && step(&replication, &mut balance, &mut leaders).await;
+        busy = leads && step(&replication, &mut balance, &mut leaders, moved).await;
     }
 }
 
-/// Runs one round of scheduling. Returns true while work is in progress.
-async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders) -> bool {
+/// Runs one round of scheduling. Returns true while work is in progress. `moved` is when a slot last moved.
+async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders, moved: Instant) -> bool {
     let led = replication.reports.led_everywhere().await;
     let topology = replication.replicas.newest_topology();
     let silent = silent_groups(&topology, &led);
@@ -103,7 +109,11 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
         let Ok(rules) = replication.members.rules_across_slots().await else { return true };
         next = rules.map(|why| MetaOp::KeepOneGroup { epoch, why }).or(next);
     }
-    if let Some(op) = &next {
+    // A standby has to read the end of a group's log before that is deleted, or else copy the group's slots again.
+    let awaits_standby = matches!(next, Some(MetaOp::Dissolve { .. }))
+        && topology.pairing().has_standby
+        && moved.elapsed() < STANDBY_WAIT;
+    if let Some(op) = next.as_ref().filter(|_| !awaits_standby) {
         propose(replication, op).await;
     }
     let placed = next.is_none() && !now.is_busy();
@@ -118,10 +128,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
 /// Starts the next batch of slot moves, if a batch is due.
 async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
     let topology = replication.replicas.newest_topology();
-    if topology.follows_streams()
-        || balance.has_batch()
-        || waits_for_moves(&topology, unable)
-        || !balance.is_due(&topology)
+    if topology.keeps_shape() || balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology)
     {
         return;
     }

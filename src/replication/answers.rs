@@ -37,7 +37,7 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
         }
         let (answering, count_max) = match kind {
             Ask::Move | Ask::MovePart | Ask::Stream => (&mut steps, ANSWERED_AT_ONCE),
-            Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
+            Ask::ReadIndex | Ask::Supply => (&mut reads, READ_INDEXES_AT_ONCE),
             Ask::Topology | Ask::Relay | Ask::SharesPassword => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
             _ => (&mut others, ANSWERED_AT_ONCE),
         };
@@ -82,6 +82,8 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::FollowStatus => encode(&replication.settings.follow_status_here()),
         Ask::Stream => encode(&replication.settings.answer_stream(body).await),
         Ask::StreamReport => encode(&replication.settings.own_stream_report()),
+        Ask::Supply => encode(&Box::pin(replication.supply.answer_peer(body)).await),
+        Ask::PairReport => encode(&replication.settings.own_pair_reports()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -35,6 +35,7 @@
 //! | `settings/streams` | routes, 100 ms while following | has led groups begin, end or void followed streams |
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
+//! | `supply/parcels` | a timer, while it has any | drops what a standby does not fetch |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
 //! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints, and gets credit |
 //! | `reports/splits` | a timer | looks for other clusters at the listed addresses |
@@ -65,6 +66,7 @@ mod replicas;
 mod reports;
 mod routes;
 mod settings;
+mod supply;
 
 pub use answers::answer_questions;
 pub use coordinator::{Coordinator, Start};
@@ -86,5 +88,6 @@ pub use reports::{LedGroup, SlotLoad};
 pub use routes::Route;
 pub use settings::{ConfigureError, LibraryFailure, UserFailure};
 pub(crate) use settings::{
-    Delay, FollowChange, FollowError, IndexChangeError, LinkReport, SURVEY_ID, StreamAnswer, StreamCall,
+    Delay, FollowChange, FollowError, IndexChangeError, LinkNote, LinkReport, SURVEY_ID, StreamAnswer, StreamCall,
 };
+pub(crate) use supply::{ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, Rest};

@@ -14,6 +14,7 @@ use crate::replication::replicas::{Basis, Replicas};
 use crate::replication::reports::Reports;
 use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
+use crate::replication::supply::Supply;
 
 /// Everything that a node knows of its cluster, and can do in it. Each part uses only the parts before it.
 pub struct Replication {
@@ -22,6 +23,7 @@ pub struct Replication {
     pub(crate) peers: Arc<Peers>,
     pub(crate) meta: Arc<Meta>,
     pub(crate) settings: Arc<ClusterSettings>,
+    pub(crate) supply: Arc<Supply>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) members: Arc<Members>,
@@ -54,11 +56,12 @@ impl Replication {
         let peers = Arc::new(Peers::new(&replicas, &routes, contact));
         let meta = Arc::new(Meta::new(&replicas, &routes, &peers, server.map(|server| server.meta)));
         let settings = Arc::new(ClusterSettings::new(&replicas, &routes, &peers, &meta));
+        let supply = Arc::new(Supply::new(&replicas, &routes, &peers, &settings));
         let reports = Arc::new(Reports::new(&replicas, &routes, &peers, &meta, &settings));
         let moves = Arc::new(Moves::new(&replicas, &routes, &peers, &meta, seed.map_or(0, |seed| seed.log_bytes_max)));
         let members = Arc::new(Members::new(&replicas, &routes, &peers, &meta, &settings, &reports, recovery));
         let proxy = Arc::new(Proxy::new(&replicas, &peers, &meta));
         let readiness = Arc::new(Readiness::new(&replicas, &routes, &peers, &meta, &settings, &reports, &members));
-        Arc::new(Self { replicas, routes, peers, meta, settings, reports, moves, members, proxy, readiness })
+        Arc::new(Self { replicas, routes, peers, meta, settings, supply, reports, moves, members, proxy, readiness })
     }
 }

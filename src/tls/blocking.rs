@@ -9,7 +9,8 @@ use rustls::{ClientConfig, ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 
 use super::error::{TlsError, explain};
 use super::files::{IdentityFiles, read_authorities};
-use super::handle::server_name;
+use super::handle::{server_name, within_time_limit};
+use super::stream::Stream;
 use super::trust::{HostCheck, Trust};
 
 /// Where Debian, Red Hat, SUSE, and Alpine or macOS keep their lists of public authorities.
@@ -57,6 +58,16 @@ impl Connector {
 
     pub fn is_on(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Like [`Self::secure`], for a node that is another cluster's client.
+    pub(crate) async fn secure_without_blocking(
+        &self,
+        host: &str,
+        socket: tokio::net::TcpStream,
+    ) -> io::Result<Stream> {
+        let Some(config) = &self.0 else { return Ok(Stream::Plain(socket)) };
+        within_time_limit(tokio_rustls::TlsConnector::from(config.clone()).connect(server_name(host)?, socket)).await
     }
 
     /// Shakes hands on a socket that is connected to `host`. The socket's timeouts apply.

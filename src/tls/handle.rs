@@ -158,7 +158,7 @@ fn own_name(config: &Config) -> ServerName<'static> {
 }
 
 /// Boxes the handshake, which takes kilobytes, to keep the callers' futures small when TLS is off.
-fn within_time_limit<S: Into<TlsStream<TcpStream>>>(
+pub(super) fn within_time_limit<S: Into<TlsStream<TcpStream>>>(
     handshake: impl Future<Output = io::Result<S>>,
 ) -> impl Future<Output = io::Result<Stream>> {
     Box::pin(async {

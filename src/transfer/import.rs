@@ -12,9 +12,8 @@ use super::load::{Tally, load_keys, load_libraries};
 use super::settings::restore_settings;
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
-use super::url::SourceUrl;
 use crate::client::{Access, AccessFlags};
-use crate::config::HostPort;
+use crate::config::{HostPort, SourceUrl};
 use crate::files::CarriedSettings;
 
 #[derive(Debug, Args)]

@@ -56,7 +56,6 @@ mod target;
 mod time_series;
 mod until;
 mod upload;
-mod url;
 
 pub(crate) use backup::record_backup;
 pub use backup::{BackupFlags, backup};

@@ -103,7 +103,10 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
         let now = if *stopping.borrow() {
             Err("stopping".to_owned())
         } else if shared.is_loading.load(Ordering::Acquire) {
-            Err("replicaof is not in force yet".to_owned())
+            Err(format!(
+                "{} is not in force yet",
+                if shared.config.replica_of().is_some() { "replicaof" } else { "standby-of" }
+            ))
         } else {
             shared.replication.readiness.cluster_readiness().map_err(|reason| reason.to_string())
         };

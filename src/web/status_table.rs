@@ -351,6 +351,7 @@ pub fn example() -> ClusterStatus {
     ClusterStatus {
         following: None,
         streams: Vec::new(),
+        pair: None,
         conditions: Vec::new(),
         proxies: Vec::new(),
         storage: Storage::Disk,

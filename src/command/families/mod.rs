@@ -87,6 +87,7 @@ pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::FOUND, Applier::Group),
     (OpCode::MOVE, Applier::Group),
     (OpCode::FOLLOW, Applier::Group),
+    (OpCode::REPLAY, Applier::Group),
     (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if, duration: Duration::Short }),
     (string::SET_IF, Applier::Logged { run: string::set_if, duration: Duration::Long }),
 ];

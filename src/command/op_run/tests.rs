@@ -47,7 +47,7 @@ fn batch_of(requests: &[(u8, String)]) -> Bytes {
 
 /// Applies an entry whose stamp is its index. Also returns how many ops were in runs.
 fn apply(keyspace: &Keyspace, index: u64, mut ops: Bytes, run_end: u32, new_reply: fn() -> Reply) -> (Outcome, usize) {
-    let entry = EntryFacts { stamp: Timestamp(index as i64), seq: index, level: LATEST_LEVEL };
+    let entry = EntryFacts { stamp: Timestamp(index as i64), seq: index, level: LATEST_LEVEL, op_shift: 0 };
     let (mut runs, mut replies, mut changes, mut in_runs) = (OpRuns::default(), Vec::new(), Vec::new(), 0);
     let _listening = keyspace.listen();
     runs.allow_until(run_end);

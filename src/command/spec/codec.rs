@@ -93,6 +93,8 @@ impl OpCode {
     pub(crate) const EXPIRE_STEP: Self = Self(300);
     /// A step in following a Redis. Group-wide: see `group/state_machine/following.rs`.
     pub(crate) const FOLLOW: Self = Self(400);
+    /// Stands ahead of a source's ops in its standby's log. Group-wide: see `group/state_machine/standby_ops.rs`.
+    pub(crate) const REPLAY: Self = Self(899);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -112,7 +114,10 @@ impl OpCode {
 
     /// Ops that the group carries out itself, over all its buckets.
     pub fn is_group_wide(self) -> bool {
-        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE | Self::FOLLOW)
+        matches!(
+            self,
+            Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE | Self::FOLLOW | Self::REPLAY
+        )
     }
 
     /// Ops that only remove what is due.

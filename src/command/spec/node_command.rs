@@ -61,6 +61,7 @@ pub enum NodeCommand {
     ModuleChange,
     /// REPLICAOF and SLAVEOF.
     Replicaof,
+    Standby,
     Failover,
     Clusterscan,
     Search(SearchCommand),

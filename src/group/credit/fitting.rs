@@ -84,9 +84,13 @@ impl Fitting {
         }
         let mut scratch = Scratch::new(keyspace);
         scratch.begin_entry(entry.seq);
-        scratch.keyspace().set_any_replica_spills(keyspace.does_any_replica_spill());
+
+        scratch.link_like(keyspace);
+        // In one of several groups, an op reaches only the key slots that it names.
         if scratch.load_all(keyspace).is_err() {
-            return true;
+            for key_slot in op::key_slots_of(ops) {
+                let _ = scratch.load_key_slot(keyspace, key_slot);
+            }
         }
         let (mut rest, count) = (ops, Outline::all(ops).count());
         Outline::all(ops).enumerate().all(|(number, outline)| {

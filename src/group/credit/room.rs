@@ -150,6 +150,16 @@ impl Room {
         }
     }
 
+    /// The room if the data may exceed the capacity by `bytes`.
+    pub fn overdrawn(self, bytes: u64) -> Self {
+        let growth_bytes = self.growth_bytes.saturating_add_unsigned(bytes);
+        Self {
+            growth_bytes,
+            growth_credit_bytes: self.growth_credit_bytes.max(growth_bytes.min(signed(bytes)) / 2),
+            ..self
+        }
+    }
+
     /// The room that waiting and evicting may make.
     pub fn hoped(self) -> Self {
         Self { local_bytes: self.hoped_bytes, remote_bytes: self.hoped_bytes, ..self }

@@ -71,7 +71,7 @@ fn apply(keyspace: &Keyspace, index: u64, stamp: Timestamp, requests: &[(u8, Str
     let (mut ops, mut runs, mut position) = (batch.freeze(), OpRuns::default(), Position { index, op: 0 });
     runs.allow_until(u32::MAX);
     while let Some(op) = op::decode(&mut ops).expect("the batch is sound") {
-        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level: LATEST_LEVEL }, Reply::discard());
+        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level: LATEST_LEVEL, op_shift: 0 }, Reply::discard());
         if !runs.apply(&op, &ops, position, entry, keyspace, &mut reply) {
             let _ = op::apply(&op, position, stamp, keyspace, &mut reply);
         }

@@ -61,7 +61,7 @@ impl Appender {
     pub fn next_entry(&mut self) -> EntryFacts {
         self.seq += 1;
         self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
-        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.present_level() }
+        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.present_level(), op_shift: 0 }
     }
 
     pub fn is_all_appended(&self) -> bool {
@@ -70,7 +70,7 @@ impl Appender {
 
     /// With a `direct_id` the entry takes the direct path, if it can.
     pub async fn append(&mut self, leadership: &Leadership, proposal: Proposal, direct_id: Option<LogId>) {
-        let Proposal { kind, entry: EntryFacts { stamp, seq, level }, mut submissions, load, evaluated_bytes } =
+        let Proposal { kind, entry: EntryFacts { stamp, seq, level, .. }, mut submissions, load, evaluated_bytes } =
             proposal;
         // § An evaluated entry must find the data that its evaluation saw.
         assert_eq!(seq, self.seq, "another entry was begun after this one");

@@ -46,7 +46,8 @@ impl Opening {
     /// Whether a batch with these ops may share an entry with others.
     pub fn may_share(header: &BatchHeader, batch: &Batch, ops: &[u8]) -> bool {
         let has_trailer = batch.0.len() > batch::HEADER_BYTES + ops.len();
-        header.kind == BatchKind::Ops && !has_trailer && ops.len() <= SHARED_BYTES_MAX
+        // § A former source follows from the entry behind a promotion, which is durable.
+        header.kind == BatchKind::Ops && !header.durable && !has_trailer && ops.len() <= SHARED_BYTES_MAX
     }
 
     /// Whether an entry is open, and has room for these ops.

@@ -1,28 +1,37 @@
-//! What the link to a followed Redis asks of its group. `proposer/following.rs` logs the source's writes.
+//! What the link to a source asks of its group. `proposer/following.rs` logs the source's writes.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 
 use crate::cluster::{FollowStatus, LinkState, LinkStatus};
-use crate::command::op::EntryFacts;
+use crate::command::op::{EntryFacts, OpCode};
 use crate::command::{Forecast, Outline};
 use crate::group::credit::Fitting;
 use crate::group::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::group::replica::handle::Group;
-use crate::group::state_machine::{FollowOp, FollowState, StreamStep};
+use crate::group::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
+use crate::group::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamStep};
 use crate::protocol::Protocol;
+use crate::raft::blocking;
 use crate::slot::KeySlot;
 
 impl Group {
+    /// Whether clients' writes are refused.
     #[inline]
     pub(crate) fn is_following(&self) -> bool {
-        self.state.is_following()
+        self.state.is_following() || self.state.duties.is_read_only.load(Relaxed)
     }
 
-    /// The group follows a Redis, and has not loaded all of its snapshot.
+    /// The group has not loaded all of its source's keys.
     pub(crate) fn lacks_snapshot(&self) -> bool {
-        self.state.lacks_snapshot.load(Relaxed)
+        let awaits_role = !self.state.is_following() && self.state.duties.is_standby.load(Relaxed);
+        self.state.lacks_snapshot.load(Relaxed) || (awaits_role && self.pair().generation == 0)
+    }
+
+    pub(crate) fn pair(&self) -> Arc<PairState> {
+        self.state.following.lock().pair.clone()
     }
 
     pub(crate) fn read_following<R>(&self, read: impl FnOnce(&FollowState) -> R) -> R {
@@ -60,9 +69,46 @@ impl Group {
     /// Whether the group's nodes have the memory for these writes of the source. No entry may be in flight. § This may
     /// block for as long as the writes take.
     pub(crate) fn has_memory_for(&self, ops: &[u8]) -> bool {
-        let entry = EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed) };
+        let entry =
+            EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
         let (forecast, room) = (Forecast::new(entry.level, []), self.memory.room(self.id()));
         Fitting::new(forecast, room).fits_whole(ops, self.keyspace(), entry)
+    }
+
+    /// The size of a standby's batch whose quick bound fits the credit.
+    pub(crate) fn source_batch_bytes(&self) -> usize {
+        (self.memory.room(self.id()).credit_bytes() / 32).clamp(16 << 10, 256 << 10) as usize
+    }
+
+    /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
+    /// is ending.
+    ///
+    /// § The data may exceed the capacity as it may for a slot move. A source with the same limit fills its own,
+    /// and the evictions that make room come later in its log.
+    pub(crate) async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
+        let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
+        let room = memory.room(self.id()).overdrawn(memory.ledger.working_bytes() / OVERDRAFT_PART);
+        let entry = EntryFacts { stamp: state.stamp(), seq: 1, level: state.present_level(), op_shift: 0 };
+        let fitting = Fitting::new(Forecast::new(entry.level, []), room);
+        let first_code = Outline::all(ops).next().map(|op| op.header.code);
+        let fits = match first_code {
+            None => true,
+            Some(OpCode::MOVE) => !room.is_full() && room.free_bytes() >= 2 * bytes,
+            Some(_) => {
+                let taken = std::mem::take(ops);
+                let (fits, taken) =
+                    blocking(move || (fitting.fits_whole(&taken, &state.keyspace, entry), taken)).await.ok()?;
+                *ops = taken;
+                fits
+            }
+        };
+        if fits {
+            memory.credit.spend(bytes);
+        } else {
+            memory.ledger.note_awaited();
+            memory.report_due.notify_one();
+        }
+        Some(fits)
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.
@@ -73,11 +119,12 @@ impl Group {
         }
         chunk.items.extend(Outline::all(&ops).map(|_| Item::Silent));
         (chunk.op_count, chunk.ops, chunk.fence) = (chunk.items.len() as u32, ops, Some(Box::new(fence)));
-        // A power loss must not undo a cut-over, whatever the fsync mode.
+        // A power loss must not undo a cut-over or a promotion, whatever the fsync mode.
+        let is_promised = |change: &PairChange| matches!(change, PairChange::Turn { .. } | PairChange::Seal { .. });
         chunk.durable = matches!(
             last,
             FollowOp::Start(_) | FollowOp::End | FollowOp::Stream(StreamStep::Begin { .. } | StreamStep::End { .. })
-        );
+        ) || matches!(&last, FollowOp::Pair(changes) if changes.iter().any(is_promised));
         chunk.push_follow(&last);
         matches!(self.submit(chunk).await, ChunkOutcome::Replied { .. })
     }

@@ -70,7 +70,7 @@ impl Group {
         self.between_entries(wanted, take).await
     }
 
-    async fn between_entries<T: Send + 'static>(
+    pub(super) async fn between_entries<T: Send + 'static>(
         &self,
         wanted: SlotSet,
         take: impl FnOnce(&Arc<GroupState>, SlotSet) -> T + Send + 'static,

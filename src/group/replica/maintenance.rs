@@ -294,14 +294,16 @@ impl Upkeep {
         let entry_bytes = self.log.bytes() / self.log.entry_count().max(1);
         let demanded_index = self.group.state().progress.demanded_index.load(Ordering::Relaxed);
         let keeps_none = is_short || self.log.purged_index().unwrap_or(0) < demanded_index;
-        let kept =
-            if keeps_none { 0 } else { bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4)) };
+        let for_followers = bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4));
+        let for_standby = self.group.standby_log_bytes().saturating_sub(self.log.bytes_since_snapshot());
+        let kept = if keeps_none { 0 } else { for_followers.max(for_standby) };
         let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
-        let mut bytes_max = if is_short { self.log_bytes_max.saturating_mul(2) } else { bounds.full() };
+        let mut bytes_max =
+            if is_short { self.log_bytes_max.saturating_mul(2) } else { bounds.full().saturating_add(for_standby) };
         // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
         // another.
         if !is_short && let Some(held) = self.group.acks.held() {
-            bytes_max = bounds.full_while_sending();
+            bytes_max = bounds.full_while_sending().saturating_add(for_standby);
             if self.log.bytes() <= bytes_max {
                 index = index.min(held);
             }

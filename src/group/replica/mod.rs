@@ -32,6 +32,7 @@
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `start` |
 
 mod control;
+mod extract;
 mod following;
 mod graph_keeper;
 mod handle;
@@ -51,6 +52,7 @@ mod read_rounds;
 mod replica_reads;
 pub mod retention;
 mod settings;
+mod slot_copy;
 mod start;
 #[cfg(test)]
 mod storage_tests;
@@ -58,6 +60,7 @@ mod trimming;
 mod waiting;
 mod watching;
 
+pub(crate) use extract::{Extract, ExtractedEntry, SupplyError};
 pub use handle::{Group, NoLeader, TransferError};
 pub(crate) use image::BackupImage;
 pub(crate) use index_reads::{IndexFailure, IndexFigures};
@@ -70,6 +73,7 @@ pub use moves::TROUBLE_BYTES_MAX;
 pub use read_rounds::{Confirmation, Staleness};
 pub use replica_reads::answer_read_index;
 pub use settings::{Reads, Timers};
+pub(crate) use slot_copy::SlotImage;
 pub(crate) use start::MetaReplica;
 pub use start::{Founding, Replica, ReplicaSeed};
 pub use waiting::Waiting;

@@ -18,13 +18,13 @@ use crate::slot::Slot;
 /// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
 /// Arriving slots may exceed the capacity by this part of the working room, so that full nodes can still move slots.
-const OVERDRAFT_PART: u64 = 4;
+pub(super) const OVERDRAFT_PART: u64 = 4;
 /// They may displace this part of a cache.
 const DISPLACED_PART: i64 = 3;
 /// A cache within this part of its limit may be evicting.
 const FULL_PART: u64 = 32;
 /// A page takes up to this many times its size while it is logged and stored.
-const PAGE_COPIES: u64 = 4;
+pub(super) const PAGE_COPIES: u64 = 4;
 
 /// How many compaction rules a message names.
 const NAMED_RULES_MAX: usize = 10;

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,6 +22,8 @@ use crate::raft::{GROUPS_DIRECTORY, TypeConfig};
 
 /// The pause between two steps of a purge.
 const STEP: Duration = Duration::from_millis(10);
+/// § The log for a standby takes at most this part of the room for logs, so that it never costs a write.
+const STANDBY_PART: u64 = 3;
 
 /// Caps the snapshot thresholds of the node's replicas by the free space. Returns the size that the node's log may
 /// reach while the replicas purge by themselves.
@@ -35,13 +38,18 @@ pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_
         log_bytes_max,
         data_bytes: replicas.iter().map(|(_, data_bytes)| data_bytes).sum(),
     };
-    let mut thresholds = 0u64;
+
+    let standby_bytes = plan.log_room_bytes() / STANDBY_PART / replicas.len().max(1) as u64;
+    let (mut thresholds, mut for_standby) = (0u64, 0u64);
     for (group, data_bytes) in replicas {
         let threshold = &group.state().snapshot_threshold;
-        threshold.set_cap(plan.cap_for(data_bytes));
+        let has_standby = group.state().duties.wanted_log_bytes() > 0;
+        threshold.set_cap(plan.cap_for(data_bytes) / if has_standby { 2 } else { 1 });
+        group.state().standby_disk_bytes.store(standby_bytes, Relaxed);
+        for_standby += if group.log.is_on_disk() { group.standby_log_bytes() } else { 0 };
         thresholds = thresholds.saturating_add(threshold.bytes_max(data_bytes).max(log_bytes_max));
     }
-    thresholds.max(log_bytes_max).saturating_mul(2)
+    thresholds.max(log_bytes_max).saturating_mul(2).saturating_add(for_standby)
 }
 
 /// Purges the entries of `pin` as far as a snapshot covers them, or else takes a newer snapshot for the next call.

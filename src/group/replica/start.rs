@@ -60,6 +60,7 @@ const TRANSFERS_MAX: usize = 8;
 /// What every replica of a node is started with.
 #[derive(Clone)]
 pub struct ReplicaSeed {
+    pub(crate) duties: Arc<crate::group::state_machine::PairDuties>,
     pub data_directory: PathBuf,
     pub log: NodeLog,
     /// The storage of the data groups. The meta group is always on disk.
@@ -212,6 +213,7 @@ impl Replica {
         state.outcomes = OutcomeTable::new(seed.memory.ledger.clone());
         state.found_term = term_of(&log);
         state.level = seed.level.clone();
+        state.duties = seed.duties.clone();
         state.reporter = Reporter::new(seed.observer.clone());
         let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
         state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));

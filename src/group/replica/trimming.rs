@@ -67,7 +67,7 @@ impl Trimmer {
                 let _ = raft.trigger().snapshot().await;
             }
             tokio::time::sleep(SNAPSHOT_WAIT).await;
-            if let Some(index) = log.purgeable(kept_bytes, ENTRIES_PURGED_AT_ONCE) {
+            if let Some(index) = log.purgeable(kept_bytes.max(self.group.standby_log_bytes()), ENTRIES_PURGED_AT_ONCE) {
                 let _ = raft.trigger().purge_log(self.spare_followers(index, &mut standstills)).await;
             }
         }
@@ -80,7 +80,7 @@ impl Trimmer {
         // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
         // another. The larger the snapshot, the more is logged while it is sent.
         let for_snapshot = acks.held().map(|_| self.group.keyspace().counters().bytes.max(HELD_BYTES_MIN));
-        let bytes_max = self.log_bytes_max.max(for_snapshot.unwrap_or(0));
+        let bytes_max = self.log_bytes_max.max(for_snapshot.unwrap_or(0)) + self.group.standby_log_bytes();
         if log.bytes() > bytes_max {
             self.floor.send_replace(index + 1);
             return index;

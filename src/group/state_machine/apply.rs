@@ -19,6 +19,7 @@ use crate::group::outcomes::{Awaited, CallOutcome, Marker};
 use crate::group::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::observer::Report;
+use crate::group::state_machine::standby_ops::replayed_facts;
 use crate::group::state_machine::{following, group_op};
 use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
@@ -154,7 +155,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
         Outline::all(&body).for_each(|op| op.add_linked(&state.keyspace, first, &mut key_slots));
         state.keyspace.isolate(key_slots)
     });
-    let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level }, body);
+    let mut entry_run =
+        EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level, op_shift: 0 }, body);
     (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
     entry_run.is_own = own.is_some();
     entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
@@ -203,6 +205,8 @@ struct EntryRun<'a> {
     report: Report<'a>,
     index: u64,
     facts: EntryFacts,
+    /// On a standby, the facts with which the source has applied the next ops.
+    replayed: Option<EntryFacts>,
     /// This process proposed the entry.
     is_own: bool,
     entry_bytes: usize,
@@ -224,6 +228,7 @@ impl<'a> EntryRun<'a> {
             index,
             facts,
             is_own: false,
+            replayed: None,
             entry_bytes: ops.len(),
             ops,
             next_op: 0,
@@ -350,6 +355,8 @@ impl<'a> EntryRun<'a> {
             // § An adopted slot may have advanced the stamp, and the entry's remaining ops must not run at an earlier
             // time. Replay does the same, because it skips no group-wide op.
             self.facts.stamp = self.state.stamp();
+            self.replayed = (op.code == op::OpCode::REPLAY)
+                .then(|| replayed_facts(&op, self.next_op).expect("the log's checksums held"));
         } else if self.state.is_following() {
             self.apply_followed(&op, position);
         } else if !self.runs.apply(&op, &self.ops, position, self.facts, &self.state.keyspace, reply) {
@@ -387,9 +394,15 @@ impl<'a> EntryRun<'a> {
         self.report.add_changes(changes, self.next_op - 1);
     }
 
-    /// Applies a write of the followed Redis. No client reads its reply, but an error stops the link.
+    /// Applies a write of the source. No client reads its reply, but an error stops the link to a Redis.
     #[inline(never)]
     fn apply_followed(&mut self, op: &Op, position: Position) {
+        if !self.state.keyspace.is_expiry_suspended() {
+            if let Some(facts) = self.replayed {
+                let _ = op::apply_or_wait(op, position, facts, &self.state.keyspace, &mut Reply::discard(), &mut None);
+            }
+            return;
+        }
         let mut reply = Reply::new(Protocol::Resp2);
         let applied = self.apply_to_bucket(op, position, &mut reply);
         following::check_write(self.state, op, &applied, &reply);
@@ -462,7 +475,7 @@ mod tests {
         chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
-        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1, level: 2 }, chunk.ops.freeze());
+        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1, level: 2, op_shift: 0 }, chunk.ops.freeze());
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
             assert_eq!(run.facts.stamp, expected);

@@ -87,7 +87,7 @@ impl GroupState {
 
     /// The last entry that openraft knows to be applied. § A snapshot must not claim more, or openraft would purge
     /// entries that it has yet to hand over.
-    pub(super) fn last_handed_over(&self) -> Option<LogId> {
+    pub(in crate::group) fn last_handed_over(&self) -> Option<LogId> {
         // Hold the lock, so that no entry is begun between the two reads.
         let ahead = self.direct.ahead.lock();
         ahead.front().map(|(first, _)| LogId::new(first.leader_id, first.index - 1)).or_else(|| self.applied_id())

@@ -7,16 +7,19 @@
 //! may have renewed or changed a key just before it expired. Readers still use the stamp, and do not see keys that are
 //! due.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{FollowSource, STREAMS_LEVEL};
+use crate::cluster::{FollowSource, STANDBY_LEVEL, STREAMS_LEVEL};
 use crate::command::op::{DamagedBody, Op, OpReader};
 use crate::command::{OpCode, Outline};
 use crate::group::proposal::Chunk;
 use crate::group::state_machine::cursors::{BatchResult, Cursors, StreamStep};
 use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::standby_ops;
+use crate::group::state_machine::tracks::{Mode, PairChange, PairState};
 use crate::keyspace::{Applied, Position};
 use crate::protocol::Reply;
 use crate::slot::KeySlot;
@@ -48,6 +51,7 @@ pub(crate) enum FollowOp {
     End,
 
     Stream(StreamStep),
+    Pair(Vec<PairChange>),
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -67,6 +71,9 @@ pub(crate) struct FollowState {
     /// A group follows either `source` or streams. Encoded behind the other fields, once it is in use.
     #[serde(skip)]
     pub cursors: Cursors,
+    /// Encoded together with `cursors`.
+    #[serde(skip)]
+    pub pair: Arc<PairState>,
 }
 
 impl FollowOp {
@@ -74,6 +81,7 @@ impl FollowOp {
         match self {
             Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
             Self::Stream(_) => STREAMS_LEVEL,
+            Self::Pair(_) => STANDBY_LEVEL,
         }
     }
 }
@@ -93,11 +101,12 @@ impl FollowState {
                 self.doubted_version = is_doubted.then_some(self.version);
             }
             FollowOp::Load => self.point = None,
+            FollowOp::Pair(_) => (),
             FollowOp::Advance(point) => self.point = Some(point),
             FollowOp::Stop(reason) => self.failure = Some(reason),
             FollowOp::End => {
-                let cursors = std::mem::take(&mut self.cursors);
-                *self = Self { version: self.version, generation: self.version, cursors, ..Self::default() };
+                let (cursors, pair) = (std::mem::take(&mut self.cursors), self.pair.clone());
+                *self = Self { version: self.version, generation: self.version, cursors, pair, ..Self::default() };
             }
             FollowOp::Stream(step) => {
                 let unfailed =
@@ -142,9 +151,10 @@ impl Reply {
 }
 
 impl GroupState {
+    /// The group follows a Redis, is a standby or is sealed.
     #[inline]
     pub(crate) fn is_following(&self) -> bool {
-        self.keyspace.is_expiry_suspended()
+        self.is_following.load(Relaxed)
     }
 
     /// Whether the group has no keys, and follows nothing.
@@ -163,9 +173,13 @@ impl GroupState {
         let mut following = self.following.lock();
         let generations = (following.generation, following.cursors.generation);
         update(&mut following);
-        self.lacks_snapshot.store(following.is_loading() || following.cursors.is_loading, Relaxed);
+        let lacks_slots = !following.pair.missing_slots().is_empty();
+        self.lacks_snapshot.store(following.is_loading() || following.cursors.is_loading || lacks_slots, Relaxed);
         self.keyspace.set_expiry_suspended(following.source.is_some() || following.cursors.is_following);
-        if (following.generation, following.cursors.generation) != generations {
+        let follows = self.keyspace.is_expiry_suspended() || following.pair.mode != Mode::Writable;
+        if self.is_following.swap(follows, Relaxed) != follows
+            || (following.generation, following.cursors.generation) != generations
+        {
             *self.link.lock() = Default::default();
             self.changes.send_modify(|count| *count += 1);
         }
@@ -180,6 +194,8 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
     } else if matches!(op, FollowOp::Stream(StreamStep::End { .. })) {
         let unfinished = state.following.lock().cursors.unfinished();
         unfinished.into_iter().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+    } else if let FollowOp::Pair(changes) = &op {
+        standby_ops::apply(state, changes, position);
     }
     state.keyspace.set_access_clock(state.stamp());
     state.update_following(|following| following.apply(op, &|key_slot| state.keyspace.owns(key_slot.slot())));

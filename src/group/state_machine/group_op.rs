@@ -5,9 +5,10 @@
 //! skipping.
 
 use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
-use crate::command::{OpCode, WireError};
+use crate::command::{OpCode, Outline, WireError};
 use crate::group::proposal::Chunk;
 use crate::group::state_machine::group_state::GroupState;
+use crate::group::state_machine::slots::SlotTable;
 use crate::group::state_machine::{following, move_op};
 use crate::keyspace::{Position, SlotState};
 use crate::protocol::Reply;
@@ -58,6 +59,21 @@ pub(crate) fn plan_flush_of(key_slots: &KeySlotRanges, has_all_databases: bool, 
     writer.u8(has_all_databases.into());
 }
 
+/// The slots that a client's flush has emptied in a group with this table, and its database unless it has all. `None`
+/// for any other op. § This must agree with [`apply`].
+pub(crate) fn flushed_slots(op: Outline<'_>, table: &SlotTable) -> Option<(SlotSet, Option<u8>)> {
+    let owned: SlotSet = Slot::all().filter(|slot| table.owns(*slot)).collect();
+    let (slots, counts, has_all) = match op.header.code {
+        code @ (OpCode::FLUSH | OpCode::FLUSH_ALL) => (owned, table.unsettled_count() == 0, code == OpCode::FLUSH_ALL),
+        OpCode::FLUSH_SLOTS => {
+            let named = slots_in(op.words().next()?).ok()?;
+            (named, named.without(&owned).is_empty(), *op.body.last()? != 0)
+        }
+        _ => return None,
+    };
+    Some((if counts { slots } else { SlotSet::default() }, (!has_all).then_some(op.header.database)))
+}
+
 fn bitmap_of(slots: impl Iterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
     let mut bitmap = [0; BITMAP_BYTES];
     slots.for_each(|slot| bitmap[slot.index() / 8] |= 1 << (slot.index() % 8));
@@ -82,6 +98,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
         OpCode::MOVE => move_op::apply(state, op, position)?,
         OpCode::FOLLOW => following::apply(state, op, position)?,
+        OpCode::REPLAY => (),
         // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply
         // causes a retry.
         OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),

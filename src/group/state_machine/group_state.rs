@@ -79,6 +79,10 @@ pub struct GroupState {
     slot_changes: AtomicU64,
     pub moved: Moved,
     pub(crate) following: Mutex<FollowState>,
+    pub(super) is_following: AtomicBool,
+    pub(crate) duties: Arc<super::PairDuties>,
+    /// How much log for a standby the disk has room for.
+    pub(crate) standby_disk_bytes: AtomicU64,
     /// See `Group::lacks_snapshot`.
     pub(crate) lacks_snapshot: AtomicBool,
     /// Not replicated. Locked after `following`.
@@ -163,6 +167,9 @@ impl GroupState {
             slot_changes: AtomicU64::new(0),
             moved: Moved::default(),
             following: Mutex::default(),
+            is_following: AtomicBool::new(false),
+            duties: Arc::default(),
+            standby_disk_bytes: AtomicU64::new(u64::MAX),
             lacks_snapshot: AtomicBool::new(false),
             link: Mutex::default(),
             changes: watch::Sender::new(0),

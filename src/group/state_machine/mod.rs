@@ -8,7 +8,7 @@
 //! `catch_up` keeps a node's replicas in step while they are behind. `stall` replaces a snapshot that cannot fit.
 //! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis, with
-//! `cursors` for several streams.
+//! `cursors` for several streams. `tracks` and `standby_ops` are the same for a standby.
 //!
 //! Three choices here are not obvious:
 //!
@@ -39,14 +39,16 @@ mod room;
 mod slots;
 mod snapshot;
 mod stall;
+mod standby_ops;
 mod sweep;
+mod tracks;
 
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
 pub use catch_up::{CatchUp, GrowthGate};
 pub(crate) use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
 pub(crate) use following::{FollowOp, FollowState, ResumePoint};
-pub(crate) use group_op::plan_flush_of;
+pub(crate) use group_op::{flushed_slots, plan_flush_of};
 #[cfg(test)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
@@ -60,4 +62,6 @@ pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
 pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 #[cfg(fuzzing)]
 pub(super) use snapshot::{empty_head, load};
+pub(crate) use standby_ops::{PairDuties, StandbyOps};
 pub(crate) use sweep::{Sweep, SweepSettings};
+pub(crate) use tracks::{CopyHead, LogPlace, Mode, PairChange, PairState, Track};

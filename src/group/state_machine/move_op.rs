@@ -32,8 +32,12 @@ impl Chunk {
 /// applied, so the same ops take effect. Buckets that already hold the effect skip it.
 pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
     let mut body = OpReader::new(&op.body);
-    let step: MoveOp = postcard::from_bytes(body.bytes()?).map_err(|_| DamagedBody)?;
-    let (slot, page) = (op.key_slot.slot(), body.bytes()?);
+    let (slot, step, page) = (op.key_slot.slot(), body.bytes()?, body.bytes()?);
+    // A page of a standby's copy.
+    if step.is_empty() {
+        return state.keyspace.stage(slot, position, page).map_err(|_| DamagedBody);
+    }
+    let step: MoveOp = postcard::from_bytes(step).map_err(|_| DamagedBody)?;
     let effect = state.update_slots(|slots| slots.apply(slot, &step, page));
     let keyspace = &state.keyspace;
     if effect == Effect::Stop {

@@ -40,7 +40,7 @@ pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u
 /// An op's size may depend on the ops ahead of it, so those run on a scratch copy, as a script's did on the leader.
 pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, room: &dyn Fn(u64) -> u64) -> Option<u64> {
     let (header, mut ops) = batch::decode(batch).ok()?;
-    let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level };
+    let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level, op_shift: 0 };
     let measure = |op: Outline<'_>, keyspace: &Keyspace| {
         Forecast::without_indexes(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: room(0) })
     };

@@ -216,6 +216,14 @@ impl SlotTable {
         }
     }
 
+    /// Like [`Self::apply`], for a standby, which gets no pages. It goes by their attempts and numbers.
+    pub(super) fn apply_without_page(&mut self, slot: Slot, mut op: MoveOp) -> Effect {
+        if let (MoveOp::Adopt { checksum, .. }, Some(Held::Staged { checksum: own, .. })) = (&mut op, self.held(slot)) {
+            *checksum = own;
+        }
+        self.apply(slot, &op, &[])
+    }
+
     /// Whether move `id` or a newer move has already ended here, so that a step of `id` is late.
     fn is_over(&self, slot: Slot, id: MoveId) -> bool {
         id <= self.ended(slot) && !planted::is(Bug::LateStepCounts)

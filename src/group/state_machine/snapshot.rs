@@ -84,6 +84,7 @@ impl Head {
     pub(super) fn restore(self, state: &GroupState) {
         state.outcomes.note_snapshot(newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index)));
         state.restore_stamp(self.stamp);
+        let missing = self.following.pair.missing_slots();
         state.update_following(|following| *following = self.following);
         state.update_applied(|applied| {
             applied.log_id = self.last_log_id;
@@ -93,17 +94,22 @@ impl Head {
         // § Set ownership last, so that reads are refused until everything else is in place.
         for slot in Slot::all() {
             let owned = self.slots.owns(slot);
-            state.keyspace.set_state(slot, if owned { SlotState::Owned } else { SlotState::Absent });
+            if missing.contains(slot) {
+                state.keyspace.hide(slot);
+            } else {
+                state.keyspace.set_state(slot, if owned { SlotState::Owned } else { SlotState::Absent });
+            }
         }
         state.update_slots(|slots| *slots = self.slots);
         state.note_slots();
     }
 
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let encoded = match (self.following.version, self.following.cursors.generation) {
+        let encoded = match (self.following.version, self.following.cursors.generation + self.following.pair.generation)
+        {
             (0, _) => postcard::to_stdvec(self),
             (_, 0) => postcard::to_stdvec(&(self, &self.following)),
-            (_, _) => postcard::to_stdvec(&(self, &self.following, &self.following.cursors)),
+            (_, _) => postcard::to_stdvec(&(self, &self.following, &self.following.cursors, &*self.following.pair)),
         };
         encoded.map_err(io::Error::other)
     }
@@ -122,7 +128,7 @@ impl Head {
             (head.following, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            head.following.cursors = postcard::from_bytes(rest)?;
+            (head.following.cursors, *Arc::make_mut(&mut head.following.pair)) = postcard::from_bytes(rest)?;
         }
         Ok(head)
     }

@@ -120,6 +120,15 @@ impl GroupLog {
         self.tail.lock().bytes_from(index)
     }
 
+    pub(crate) fn entry_bytes(&self, index: u64) -> u64 {
+        self.tail.lock().range(index, index + 1).next().map_or(0, |found| found_bytes(&found))
+    }
+
+    /// `None` unless the log holds this entry.
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+        self.tail.lock().range(index, index.saturating_add(1)).next().map(|found| found.log_id().leader_id.term)
+    }
+
     /// Index of the last entry that a snapshot covers.
     pub fn snapshot_index(&self) -> Option<u64> {
         self.tail.lock().snapshot.map(|snapshot| snapshot.index)

@@ -12,6 +12,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// Bytes charged per entry, in addition to its payload, while the tail keeps the entry or its place. Without this
 /// charge a log of tiny entries, such as a single client writes, would use several times its limit before a purge.
 const KEPT_OVERHEAD_BYTES: u64 = 200;
+const SHRUNK_ENTRIES_MIN: usize = 4096;
 const _: () = assert!(size_of::<Kept>() == 32);
 /// This many of the newest entries stay in memory until they are applied, even if they are large. A leader has fewer
 /// in flight.
@@ -257,6 +258,10 @@ impl Tail {
             self.purged_bytes = dropped.end;
             self.memory_bytes -= dropped.held.memory_bytes();
             self.moved = self.moved.saturating_sub(1);
+        }
+        // A log that was kept for a standby gives way when memory is short, and its index has to shrink with it.
+        if self.entries.len().max(SHRUNK_ENTRIES_MIN) < self.entries.capacity() / 8 {
+            self.entries.shrink_to(self.entries.capacity() / 4);
         }
         // At an equal index, the new log id replaces the one that recovery assumed for deleted segments.
         if self.purged.is_none_or(|purged| purged.index <= log_id.index) {

@@ -82,15 +82,18 @@ impl DiskPlan {
     /// may refuse writes. Even if every log reaches twice its threshold, a new snapshot of every replica must still fit
     /// above `--disk-free-min`. On a smaller disk the cap is 0, which leaves `--log-bytes-max`.
     pub fn cap_for(&self, data_bytes: u64) -> u64 {
+        let share = u128::from(self.log_room_bytes() / 2) * u128::from(data_bytes) / u128::from(self.data_bytes.max(1));
+        u64::try_from(share).unwrap_or(u64::MAX)
+    }
+
+    /// What all logs together may take.
+    pub(crate) fn log_room_bytes(&self) -> u64 {
         if self.spare_bytes == 0 {
             return 0;
         }
         // The log overshoots its limit, because the limit is checked once a second and whole segments are deleted.
         let margin = self.log_bytes_max.saturating_mul(2).saturating_add(self.data_bytes / 4);
-        let for_logs =
-            self.spare_bytes.saturating_add(self.log_bytes).saturating_sub(self.data_bytes).saturating_sub(margin);
-        let share = u128::from(for_logs / 2) * u128::from(data_bytes) / u128::from(self.data_bytes.max(1));
-        u64::try_from(share).unwrap_or(u64::MAX)
+        self.spare_bytes.saturating_add(self.log_bytes).saturating_sub(self.data_bytes).saturating_sub(margin)
     }
 }
 

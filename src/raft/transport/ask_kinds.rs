@@ -84,6 +84,10 @@ ask_kinds! {
     Stream = 72, level 5;
     /// Report the receiver's links to streams. The body is empty.
     StreamReport = 73, level 5;
+    /// Entries or keys for a standby; see `supply/parcels.rs`.
+    Supply = 74, level 5;
+    /// Report the receiver's part in a pair of clusters. The body is empty.
+    PairReport = 75, level 5;
     /// Release 0.4 polls for free memory with this. The answer is `None`, which refuses none of its writes.
     Headroom = 90, level 4;
     /// Name the compaction rules that need a single group. The body is empty; see `members/group_count.rs`.

@@ -24,7 +24,9 @@ impl Members {
         if topology.level() < CONFIG_LEVEL {
             return Err(Failure(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
         }
-        if self.settings.follow_status().await.is_some() {
+        if !topology.is_primary() {
+            return Err(Failure(MetaError::NotPrimary.to_string()));
+        } else if self.settings.follow_status().await.is_some() {
             return Err(Failure(MetaError::Following.to_string()));
         }
         if topology.is_paused() {

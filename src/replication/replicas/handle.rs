@@ -39,6 +39,7 @@ pub(crate) struct Replicas {
     space: Arc<Space>,
     pub(super) memory: Arc<MemoryAccounts>,
     walls: Arc<Walls>,
+    duties: Arc<crate::group::PairDuties>,
     observer: ObserverCell,
     level: Arc<AtomicU16>,
     pub(super) parameters: Arc<ConfigTable>,
@@ -51,9 +52,12 @@ impl Replicas {
     pub(in crate::replication) fn new(basis: Basis, seed: Option<&ReplicaSeed>) -> Self {
         let Basis { node, meta_state, topology, parameters, level, election_timeout } = basis;
         let own_accounts = || Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
+        let duties = seed.map(|seed| seed.duties.clone()).unwrap_or_default();
+        duties.follow(&topology);
         Self {
             node,
             meta_state,
+            duties,
             topology: ArcSwap::new(topology),
             groups: ArcSwap::default(),
             space: seed.map_or_else(|| Arc::new(Space::new(Arc::default())), |seed| seed.space.clone()),
@@ -158,6 +162,7 @@ impl Replicas {
     }
 
     pub(in crate::replication) fn set_topology(&self, topology: Arc<Topology>) {
+        self.duties.follow(&topology);
         self.topology.store(topology);
     }
 

@@ -39,6 +39,7 @@ impl Reports {
         });
         let (following, streams) = match self.settings.streams_status().await {
             Some((whole, streams)) => (Some(whole), streams),
+            None if !topology.is_primary() => (None, Vec::new()),
             None => (self.settings.follow_status().await, Vec::new()),
         };
         ClusterStatus {
@@ -49,6 +50,7 @@ impl Reports {
             proxies: self.proxy_statuses(),
             following,
             streams,
+            pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),

@@ -66,6 +66,8 @@ pub(crate) struct ClusterSettings {
     pub(super) stream_inbox: StreamInbox,
     /// The links to streams that this node holds.
     pub(crate) links: Mutex<SortedMap<u64, LinkReport>>,
+    /// The same for a standby's links.
+    pub(crate) link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
 }
 
 impl ClusterSettings {
@@ -83,6 +85,7 @@ impl ClusterSettings {
             config: Mutex::default(),
             stream_inbox: StreamInbox::default(),
             links: Mutex::default(),
+            link_notes: Mutex::default(),
         }
     }
 

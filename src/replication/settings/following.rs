@@ -58,6 +58,8 @@ pub(crate) enum FollowRefusal {
     OtherKind,
     #[error("this cluster is moving slots or changing its number of groups; try again when that has ended")]
     Reshaping,
+    #[error("this cluster is a standby or is sealed; see `kvorum cluster promote`")]
+    NotPrimary,
 }
 
 impl FollowChange {
@@ -71,7 +73,9 @@ impl FollowChange {
 
 impl ClusterSettings {
     pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowRefusal> {
-        if self.replicas.newest_topology().level() < change.level() {
+        if !self.replicas.newest_topology().is_primary() {
+            return if matches!(change, FollowChange::StartOnce(_)) { Ok(()) } else { Err(FollowRefusal::NotPrimary) };
+        } else if self.replicas.newest_topology().level() < change.level() {
             return match change {
                 FollowChange::End => Ok(()),
                 FollowChange::Start(_) | FollowChange::StartOnce(_) => Err(FollowError::Level.into()),
@@ -114,6 +118,8 @@ impl ClusterSettings {
     pub async fn follow_status(&self) -> Option<FollowStatus> {
         if let Some((status, _)) = self.streams_status().await {
             return Some(status);
+        } else if let status @ Some(_) = Box::pin(self.standby_as_replica()).await {
+            return status;
         }
         let informed = self.first_replica().filter(|group| group.state().has_replayed());
         let may_follow = informed.map_or(self.replicas.topology().groups().len() == 1, |group| group.is_following());
@@ -126,7 +132,7 @@ impl ClusterSettings {
     /// Fails while reads get `LOADING` because the source's snapshot is missing. It works on a node without a replica
     /// too, which asks the leader.
     pub async fn check_source_loaded(&self) -> Result<(), Failure> {
-        let lacks_snapshot = match self.first_replica().filter(|_| !self.replicas.newest_topology().follows_streams()) {
+        let lacks_snapshot = match self.first_replica().filter(|_| !self.replicas.newest_topology().keeps_shape()) {
             Some(group) => group.lacks_snapshot(),
             None => self.follow_status().await.is_some_and(|status| status.replication_id.is_empty()),
         };
@@ -134,7 +140,9 @@ impl ClusterSettings {
     }
 
     pub fn follow_status_here(&self) -> Option<FollowStatus> {
-        self.streams_status_here().or_else(|| self.first_replica()?.follow_status())
+        self.streams_status_here()
+            .or_else(|| self.standby_as_replica_here())
+            .or_else(|| self.first_replica()?.follow_status())
     }
 
     /// Makes the change as the group's leader. Returns the generation that includes it.

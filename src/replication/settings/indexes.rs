@@ -15,6 +15,8 @@ use crate::replication::settings::cluster_config::ClusterSettings;
 pub(crate) enum IndexChangeError {
     /// Nothing was changed.
     Refused(IndexRefusal),
+    /// The cluster is a standby, or is sealed.
+    ReadOnly,
     /// The cluster is at this feature level, which has no indexes.
     Level(u16),
     /// Nothing was changed. The text gives the reason.
@@ -43,6 +45,8 @@ impl ClusterSettings {
         let level = self.replicas.newest_topology().level();
         if level < SEARCH_LEVEL {
             return Err(IndexChangeError::Level(level));
+        } else if self.replicas.newest_topology().is_read_only() {
+            return Err(IndexChangeError::ReadOnly);
         }
         self.check_meta_quorum().await.map_err(|reason| IndexChangeError::NoQuorum(reason.into()))?;
         let request = random::draw_u64();

@@ -23,6 +23,7 @@ mod run;
 mod scan;
 mod scripts;
 mod search;
+mod standby;
 mod wait;
 mod watch;
 

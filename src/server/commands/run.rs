@@ -105,6 +105,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Info => info::info(args, context).await,
         NodeCommand::Role => info::role(context).await,
         NodeCommand::Replicaof => following::replica_of(args, context).await,
+        NodeCommand::Standby => Box::pin(super::standby::standby(args, context)).await,
         NodeCommand::Config(which) => config::run(which, args, context).await,
         NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),
         NodeCommand::Latency(which) => observe::latency(which, args, context),

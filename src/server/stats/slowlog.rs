@@ -110,6 +110,7 @@ pub fn is_secret(args: &Args<'_>, index: usize) -> bool {
         || (is(0, b"hello") && index > 2 && (follows(1, b"auth") || follows(2, b"auth")))
         || (is(0, b"migrate") && index > 5 && (follows(1, b"auth") || follows(1, b"auth2") || follows(2, b"auth2")))
         || ((is(0, b"replicaof") || is(0, b"slaveof")) && index > 2)
+        || (is(0, b"standby") && index > 1)
         || (is(0, b"config") && index > 2 && SECRETS.iter().any(|secret| follows(1, secret)))
 }
 

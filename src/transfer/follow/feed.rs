@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use super::link::Link;
-use super::spool::Spool;
 use crate::client::{Connection, encoded};
+use crate::files::Spool;
 
 /// Redis's default `repl-timeout`. The source pings every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::io::{self, Read};
 
 use super::link::{Link, LinkError, RETRY_PAUSE};
-use super::spool::Spool;
+use crate::files::Spool;
 use crate::ledger::{Grant, Part};
 use crate::replication::Delay;
 

@@ -21,7 +21,6 @@ mod handshake;
 mod intake;
 mod link;
 mod snapshot;
-mod spool;
 mod supervisor;
 mod surveyor;
 

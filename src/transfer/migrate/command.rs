@@ -13,7 +13,7 @@ use super::failure::{Attempt, NOT_CUT_OVER};
 use super::shards_cut_over;
 use super::sides::{Info, REPLY_WAIT_MAX, Sides};
 use crate::client::{Access, AccessFlags, Connection, progress, say};
-use crate::config::HostPort;
+use crate::config::{HostPort, SourceUrl};
 use crate::replication::FollowError;
 use crate::transfer::check::Existing;
 use crate::transfer::error::TransferError;
@@ -21,7 +21,6 @@ use crate::transfer::indexes::FoundIndexes;
 use crate::transfer::layout::{SourceCluster, recorded};
 use crate::transfer::source::SourceLogin;
 use crate::transfer::target::Target;
-use crate::transfer::url::SourceUrl;
 
 #[derive(Debug, Args)]
 pub struct MigrateFlags {

@@ -20,7 +20,7 @@ fn outcome(level: u16, document: &str, line: &str) -> String {
         let (code, plan) = table::resolve(&request.args()).expect("a command").run.plan().expect("a write");
         op::encode(&mut batch, code, key_slot, |op| plan(&request.args(), stamp, op)).expect("any words are logged");
         let op = op::decode(&mut batch.freeze()).expect("a plan wrote it").expect("there is one op");
-        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level }, Reply::new(Protocol::Resp2));
+        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level, op_shift: 0 }, Reply::new(Protocol::Resp2));
         let applied = op::apply_or_wait(&op, Position { index, op: 0 }, entry, &keyspace, &mut reply, &mut None);
         assert_eq!(applied, Applied::Done(()));
         if reply.buffer().starts_with(b"-") {

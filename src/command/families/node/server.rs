@@ -22,6 +22,7 @@ commands! { []
 
     "replicaof" -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
     "slaveof"   -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
+    "standby"   -2 [Admin Noscript Stale NoMulti SkipSlowlog] node(Standby);
     "failover"  -1 [Admin Noscript Stale] node(Failover);
 
     "module"        -2 [];

@@ -10,7 +10,7 @@ use crate::group::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, Mar
 use crate::keyspace::{HashSecret, Keyspace, SlotState};
 use crate::slot::KeySlot;
 
-const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL };
+const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
 const PUSH: &str = "LPUSH list v";
 const READ: &str = "LLEN list";
 

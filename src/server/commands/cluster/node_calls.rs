@@ -125,7 +125,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         return Some(Err(text.to_owned()));
     }
     // A node that waits for `replicaof` to take effect may need these questions to get a quorum.
-    if shared.is_loading.load(Ordering::Acquire) && shared.config.replica_of().is_none() {
+    if shared.is_loading.load(Ordering::Acquire) && !shared.config.names_source() {
         return Some(Err(WireError::Loading.to_string()));
     }
     let (replication, (question, rest)) = (&shared.replication, words.split_first()?);

@@ -55,7 +55,8 @@ async fn answer(
         command,
         FunctionCommand::Load | FunctionCommand::Delete | FunctionCommand::Flush | FunctionCommand::Restore
     );
-    if is_change && shared.replication.settings.follow_status().await.is_some() {
+    let is_read_only = shared.replication.replicas.newest_topology().is_read_only();
+    if is_change && (is_read_only || shared.replication.settings.follow_status().await.is_some()) {
         return Err(WireError::Following.into());
     }
     match command {

@@ -220,6 +220,7 @@ async fn change(edit: IndexEdit, shared: &Shared) -> Result<(), Failure> {
     let Err(error) = shared.replication.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
         IndexChangeError::Level(current) => WireError::FeatureLevel { needed: SEARCH_LEVEL, current }.into(),
+        IndexChangeError::ReadOnly => WireError::Following.into(),
         IndexChangeError::NoQuorum(reason) => IndexError::NoQuorum(reason).into(),
         IndexChangeError::Unknown(reason) => IndexError::Unknown(reason).into(),
         // This node has applied the refusal, and so the change that caused it.

@@ -4,6 +4,9 @@ use percent_encoding::percent_decode_str;
 
 use crate::config::{HostPort, Secret};
 
+pub const SOURCE_ADDRESS_COUNT_MAX: usize = 16;
+const CLUSTER_URL_BYTES_MAX: usize = 8 << 10;
+
 #[derive(Debug)]
 pub struct SourceUrl {
     pub has_tls: bool,
@@ -17,6 +20,19 @@ pub struct SourceUrl {
 }
 
 impl SourceUrl {
+    /// Parses an address that may list several hosts, separated by commas, and returns all of them too.
+    pub fn parse_cluster(text: &str) -> Option<(Self, Vec<HostPort>)> {
+        let (scheme, rest) = text.split_once("://").filter(|_| text.len() <= CLUSTER_URL_BYTES_MAX)?;
+        let (login, hosts) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // § The hosts appear in INFO, where a line break would forge a field.
+        let parse = |host: &str| {
+            Self::parse(&format!("{scheme}://{login}@{host}"))
+                .filter(|url| url.database.is_none() && host.bytes().all(|byte| byte.is_ascii_graphic()))
+        };
+        let addresses: Vec<_> = hosts.split(',').map(|host| Some(parse(host)?.address)).collect::<Option<_>>()?;
+        (addresses.len() <= SOURCE_ADDRESS_COUNT_MAX).then_some((parse(hosts.split(',').next()?)?, addresses))
+    }
+
     pub fn parse(text: &str) -> Option<Self> {
         let (has_tls, rest) = match text.split_once("://")? {
             ("redis" | "valkey", rest) => (false, rest),

@@ -1,0 +1,45 @@
+//! What a standby copies from its source's meta group: function libraries, search indexes and ACL users.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::indexes::StoredIndexes;
+use super::libraries::Libraries;
+use super::meta::MetaOutcome;
+use super::topology::Topology;
+use super::users::StoredUsers;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definitions {
+    version: u64,
+    libraries: Libraries,
+    indexes: StoredIndexes,
+    users: StoredUsers,
+}
+
+impl Topology {
+    /// From 1.
+    pub(crate) fn definitions_version(&self) -> u64 {
+        1 + self.libraries.version() + self.indexes.version() + self.users.version()
+    }
+
+    pub(crate) fn definitions(&self) -> Definitions {
+        let (libraries, indexes, users) = ((*self.libraries).clone(), (*self.indexes).clone(), (*self.users).clone());
+        Definitions { version: self.definitions_version(), libraries, indexes, users }
+    }
+
+    /// § A late copy changes nothing, least of all after a promotion.
+    pub(super) fn copy_definitions(&mut self, generation: u64, source: &Definitions) -> MetaOutcome {
+        if generation != self.pairing.generation || source.version <= self.pairing.definitions_version {
+            return MetaOutcome::Unchanged;
+        }
+        let pairing = Arc::make_mut(&mut self.pairing);
+        (pairing.version, pairing.definitions_version) = (pairing.version + 1, source.version);
+        Arc::make_mut(&mut self.libraries).copy(&source.libraries);
+        Arc::make_mut(&mut self.indexes).copy(&source.indexes);
+        Arc::make_mut(&mut self.users).copy(&source.users);
+        self.config.raise_version();
+        MetaOutcome::Changed
+    }
+}

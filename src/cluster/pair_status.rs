@@ -1,0 +1,55 @@
+//! How a cluster describes its part in a pair of a source and its standby.
+
+use serde::{Deserialize, Serialize};
+
+use super::following::LinkState;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PairStatus {
+    pub role: RoleName,
+    pub era: u64,
+    /// The cluster keeps log for a standby.
+    pub has_standby: bool,
+    /// Every group has a leader that answers, and has logged the role.
+    pub is_settled: bool,
+    /// Only a standby has this.
+    pub link: Option<StandbyStatus>,
+    pub promotion: Option<PromotionStep>,
+    /// Why a promotion waits or was cancelled, or why definitions are not copied.
+    pub trouble: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RoleName {
+    Primary,
+    Sealed,
+    Standby,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PromotionStep {
+    /// The standby waits for the source's last writes.
+    Sealing,
+    /// The source has yet to hear that it may take writes again.
+    Cancelling,
+    /// This cluster is the primary, and the old source has yet to hear of that.
+    TurningSource,
+}
+
+/// The worst of the groups' links.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyStatus {
+    /// The source's addresses.
+    pub source: String,
+    pub state: LinkState,
+    /// The standby has every write that the source had acknowledged this long ago. Before the first copy is complete,
+    /// this counts from the founding.
+    pub lag_ms: u64,
+    /// Every slot has a whole copy, however old.
+    pub is_whole: bool,
+    /// How many slots have been copied since the cluster became a standby. The first copy has 1024.
+    pub copied_slots: u64,
+    pub trouble: Option<String>,
+}

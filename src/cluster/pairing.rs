@@ -1,0 +1,251 @@
+//! The meta group's record of a cluster's part in a pair of a source and its standby. `standby/mod.rs` has the whole
+//! picture.
+//!
+//! ```text
+//! source:   Primary ── seal ──> Sealed ── give_way ──> Standby
+//!              ^─────── lift ─────┘
+//! standby:  Standby ── Task::Seal ──> Primary, with Task::GiveWay
+//!              ^── Task::Lift ──┘
+//! ```
+//!
+//! § The standby's meta group alone decides whether a promotion is committed or cancelled, and the source stays sealed
+//! until it hears which. So the two never take writes at the same time.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::ClusterId;
+use super::meta::{MetaError, MetaOutcome};
+use super::topology::{Address, Topology};
+
+pub(crate) const STANDBY_LEVEL: u16 = 5;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pairing {
+    /// § A record replaces only its predecessor. 0 until the cluster has a standby or is one.
+    pub(crate) version: u64,
+    /// Rises with each new role, which every group then logs for itself.
+    pub(crate) generation: u64,
+    pub(crate) role: Role,
+    /// Rises with each promotion.
+    pub(crate) era: u64,
+    pub(crate) reset_count: u64,
+    pub(crate) has_standby: bool,
+    /// The data is exactly as it was sealed, so that it can be followed without a copy.
+    pub(crate) is_as_sealed: bool,
+    pub(crate) errand: Option<Errand>,
+    /// The version of the source's definitions that this standby has.
+    pub(crate) definitions_version: u64,
+    /// § Keeps a late request from sealing the cluster again.
+    last_promotion: Option<Promotion>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Role {
+    #[default]
+    Primary,
+    Sealed(Promotion),
+    Standby(Counterpart),
+}
+
+/// One attempt at a planned promotion. Later attempts of a standby have higher numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Promotion {
+    pub of: ClusterId,
+    pub number: u64,
+}
+
+/// The other cluster of a pair.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Counterpart {
+    pub login: Login,
+    pub lineage: Lineage,
+}
+
+/// Names the history that a cluster's data comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    pub cluster: ClusterId,
+    pub era: u64,
+    pub reset_count: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Login {
+    /// Client addresses, which are tried in turn. Never empty.
+    pub addresses: Vec<Address>,
+    pub user: Option<String>,
+    pub password: Option<String>,
+    pub has_tls: bool,
+}
+
+/// What the meta leader has yet to get done at the other cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Errand {
+    pub at: Counterpart,
+    pub promotion: Promotion,
+    pub task: Task,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// With the login by which the source will follow this cluster.
+    Seal(Login),
+    Lift,
+    GiveWay(Counterpart),
+}
+
+impl Pairing {
+    pub(crate) fn source(&self) -> Option<&Counterpart> {
+        if let Role::Standby(source) = &self.role { Some(source) } else { None }
+    }
+
+    /// The planned promotion that is neither committed nor cancelled.
+    pub(crate) fn open_promotion(&self) -> Option<Promotion> {
+        self.errand.as_ref().filter(|errand| matches!(errand.task, Task::Seal(_))).map(|errand| errand.promotion)
+    }
+
+    /// Follows `source` from a new copy.
+    pub(crate) fn copy(&mut self, source: &Counterpart) {
+        self.follow(source);
+        self.is_as_sealed = false;
+    }
+
+    pub(crate) fn promote(&mut self, era: u64) {
+        (self.era, self.errand) = (era, None);
+        self.take_role(Role::Primary);
+    }
+
+    pub(crate) fn seal(&mut self, promotion: Promotion) {
+        let is_free = match self.role {
+            Role::Primary => true,
+            Role::Sealed(other) => other.of == promotion.of,
+            Role::Standby(_) => false,
+        };
+        if is_free && !self.has_seen(promotion) {
+            (self.last_promotion, self.is_as_sealed) = (Some(promotion), true);
+            self.take_role(Role::Sealed(promotion));
+        }
+    }
+
+    pub(crate) fn lift(&mut self, promotion: Promotion) {
+        if matches!(self.role, Role::Sealed(own) if own.of == promotion.of && own.number <= promotion.number) {
+            self.take_role(Role::Primary);
+        }
+        if self.role == Role::Primary && !self.has_seen(promotion) {
+            self.last_promotion = Some(promotion);
+        }
+    }
+
+    /// The promotion is committed, and has made `source` the primary.
+    pub(crate) fn give_way(&mut self, promotion: Promotion, source: &Counterpart) {
+        if self.role == Role::Sealed(promotion) {
+            self.follow(source);
+        }
+    }
+
+    fn follow(&mut self, source: &Counterpart) {
+        (self.era, self.has_standby, self.errand, self.definitions_version) = (source.lineage.era, false, None, 0);
+        self.take_role(Role::Standby(source.clone()));
+    }
+
+    fn has_seen(&self, promotion: Promotion) -> bool {
+        self.last_promotion.is_some_and(|last| last.of == promotion.of && last.number >= promotion.number)
+    }
+
+    fn take_role(&mut self, role: Role) {
+        (self.role, self.generation) = (role, self.generation + 1);
+    }
+}
+
+impl Topology {
+    pub(crate) fn pairing(&self) -> &Pairing {
+        &self.pairing
+    }
+
+    pub(crate) fn lineage(&self) -> Lineage {
+        Lineage { cluster: self.cluster_id, era: self.pairing.era, reset_count: self.pairing.reset_count }
+    }
+
+    pub(crate) fn is_primary(&self) -> bool {
+        self.pairing.role == Role::Primary
+    }
+
+    /// § Only a primary starts slot moves, and another role takes effect when the last of them has ended.
+    pub(crate) fn is_read_only(&self) -> bool {
+        !self.is_primary() && self.moves.is_empty()
+    }
+
+    /// Whether no slot may begin to move, and the number of groups stays as it is.
+    pub(crate) fn keeps_shape(&self) -> bool {
+        self.follows_streams() || !self.is_primary()
+    }
+
+    /// An equal record changes nothing, and proves to its proposer that it is the newest.
+    pub(super) fn pair(&mut self, next: &Pairing) -> Result<MetaOutcome, MetaError> {
+        if *next == *self.pairing {
+            return Ok(MetaOutcome::Unchanged);
+        } else if next.version != self.pairing.version + 1 {
+            return Err(MetaError::FollowOutdated);
+        } else if next.role != Role::Primary && self.follows_streams() {
+            return Err(MetaError::Following);
+        }
+        self.pairing = Arc::new(next.clone());
+        Ok(MetaOutcome::Changed)
+    }
+
+    /// § The new version also defeats a promotion that has counted on the group's data.
+    pub(super) fn count_reset(&mut self) {
+        if self.pairing.version > 0 {
+            let Pairing { version, reset_count, is_as_sealed, .. } = Arc::make_mut(&mut self.pairing);
+            (*version, *reset_count, *is_as_sealed) = (*version + 1, *reset_count + 1, false);
+        }
+    }
+
+    /// What a new record did, for its event.
+    pub(super) fn role_changed(&self, before: &Self) -> Option<String> {
+        (self.pairing.generation != before.pairing.generation).then(|| match &self.pairing.role {
+            Role::Primary => format!("the cluster takes writes, in era {}", self.pairing.era),
+            Role::Sealed(_) => "the cluster is sealed for the promotion of its standby".to_owned(),
+            Role::Standby(source) => format!("the cluster is a standby of {}", source.login),
+        })
+    }
+}
+
+/// § Without the password.
+impl fmt::Display for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Login({self})")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_requests_neither_seal_nor_lift() {
+        let [first, second] = [1, 2].map(|number| Promotion { of: ClusterId([1; 16]), number });
+        let mut pairing = Pairing::default();
+        pairing.lift(first);
+        pairing.seal(first);
+        assert_eq!(pairing.role, Role::Primary);
+        pairing.seal(second);
+        pairing.lift(first);
+        let foreign = Promotion { of: ClusterId([2; 16]), number: 9 };
+        pairing.seal(foreign);
+        pairing.lift(foreign);
+        assert_eq!(pairing.role, Role::Sealed(second));
+        pairing.lift(second);
+        pairing.seal(second);
+        assert_eq!(pairing.role, Role::Primary);
+    }
+}

@@ -1,0 +1,92 @@
+//! A copy of some slots for a standby. It has the pages of a slot move, since RDB would lose the values' encodings.
+//!
+//! ```text
+//! frame:  slot u16 | length u32 | page
+//! ```
+
+use std::sync::Arc;
+
+use crate::group::replica::handle::Group;
+use crate::group::state_machine::{CopyHead, GroupState};
+use crate::keyspace::{Bucket, Delta, Encoded, ParkedCapture, ReadAhead};
+use crate::ledger::TransferGrant;
+use crate::slot::{Slot, SlotSet};
+
+/// A page is longer only for a long key.
+const PAGE_BYTES_MAX: usize = 160 << 10;
+
+/// Like a backup's image, it costs only the records that writers replace before they are sent.
+pub(crate) struct SlotImage {
+    state: Arc<GroupState>,
+    installs: u64,
+    capture: Option<ParkedCapture>,
+    ahead: ReadAhead,
+    begun: Option<(Slot, Delta)>,
+    grant: TransferGrant,
+}
+
+impl Group {
+    /// An image of those `wanted` slots that this leader serves.
+    pub(crate) async fn take_slot_image(&self, wanted: SlotSet) -> Option<(CopyHead, SlotImage)> {
+        let ledger = self.memory.ledger.clone();
+        let take = move |state: &Arc<GroupState>, served: SlotSet| {
+            let (keyspace, slots) = (&state.keyspace, served.without(&served.without(&wanted)));
+            // § Not the applied index, because an entry on the direct path may still grow.
+            let positions =
+                slots.iter().flat_map(Slot::key_slots).map(|key_slot| keyspace.read(key_slot, Bucket::position));
+            let last = positions.max().unwrap_or_default();
+            let moves = state.read_slots(|table| slots.iter().map(|slot| (slot, table.ended(slot))).collect());
+            let sizes = slots.iter().map(|slot| keyspace.slot_size(slot));
+            let (key_count, bytes) = sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
+            let image = SlotImage {
+                state: state.clone(),
+                installs: state.progress.installs(),
+                capture: Some(keyspace.begin_capture_of_keys(slots).park()),
+                ahead: ReadAhead::default(),
+                begun: None,
+                grant: TransferGrant::new(&ledger, key_count, bytes),
+            };
+            let head = CopyHead { position: (last.index, last.op), stamp: state.stamp(), slots: moves };
+            // § A standby that has reached a seal must keep its data until it is promoted.
+            (!state.is_following()).then_some((head, image))
+        };
+        let taken = self.between_entries(wanted, take).await??;
+        // § After a power loss, other writes could take the positions that the copy claims to include.
+        self.sync_log().await.ok().map(|()| taken)
+    }
+}
+
+impl SlotImage {
+    /// Frames of at least `bytes_min`, or fewer at the end, and then none. `None` if the replica has dropped its keys.
+    /// Blocks.
+    pub fn next_frames(&mut self, bytes_min: usize) -> Option<Vec<u8>> {
+        let mut capture = self.state.keyspace.resume_capture(self.capture.take()?);
+        let (mut frames, mut page) = (Vec::new(), Vec::new());
+        while frames.len() < bytes_min {
+            if self.begun.is_none() {
+                let Some(export) = self.ahead.next_of(&mut capture) else { break };
+                self.grant.advance(export.key_count(), capture.kept_bytes());
+                self.begun = Some((export.key_slot().slot(), Delta::new(None, export)));
+            }
+            let (slot, delta) = self.begun.as_mut()?;
+            let mut encoded = Encoded::Paused;
+            while encoded == Encoded::Paused {
+                encoded = delta.encode_into(&mut page, PAGE_BYTES_MAX);
+            }
+            assert_ne!(encoded, Encoded::Cold, "the export was read ahead");
+            if !page.is_empty() {
+                frames.extend(slot.get().to_le_bytes().into_iter().chain((page.len() as u32).to_le_bytes()));
+                frames.append(&mut page);
+            }
+            self.begun.take_if(|_| encoded == Encoded::All);
+        }
+        self.capture = Some(capture.park());
+        (self.state.progress.installs() == self.installs).then_some(frames)
+    }
+}
+
+impl Drop for SlotImage {
+    fn drop(&mut self) {
+        drop(self.capture.take().map(|parked| self.state.keyspace.resume_capture(parked)));
+    }
+}

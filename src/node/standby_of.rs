@@ -1,0 +1,81 @@
+//! Carries out `standby-of`: the cluster is founded with its source's hash secret, and then logs its role.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::error::NodeError;
+use crate::bootstrap::FormationConfig;
+use crate::cluster::Purpose;
+use crate::config::Config;
+use crate::server::Shared;
+use crate::standby::{OrderError, Site, dial_by_tcp, introduce, parse_login};
+use crate::task::Spawn;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const STORED_POLL: Duration = Duration::from_millis(10);
+
+/// Has the founder wait for the source's secret, for as long as the result lives. § A node that joins or returns needs
+/// no source, which may be lost by then.
+pub(super) fn fetch_secret(config: &Config, formation: &mut FormationConfig) -> JoinSet<()> {
+    let mut fetching = JoinSet::new();
+    let (Ok(login), Purpose::FoundOrJoin) = (parse_login(&config.standby_of.0), formation.purpose) else {
+        return fetching;
+    };
+    let (dial, (secret, awaited)) = (dial_by_tcp(config), watch::channel(Err(format!("asking the source at {login}"))));
+    let group_count = formation.intent.settings.groups.map_or(formation.intent.addresses.len(), |count| count as usize);
+    formation.hash_secret = Some(awaited);
+    fetching.start(async move {
+        while secret.borrow().is_err() {
+            let fetched = match introduce(&dial, &login, None).await {
+                Ok(answer) if answer.groups.len() == 1 && group_count > 1 => Err(OrderError::SeveralGroups),
+                Ok(answer) => answer.hash_secret.ok_or(OrderError::Unrelated),
+                Err(error) => Err(error.into()),
+            };
+            let fetched = fetched.map_err(|error| format!("standby-of: {error}"));
+            if secret.send_replace(fetched.clone()) != fetched
+                && let Err(reason) = fetched
+            {
+                tracing::warn!(reason, "a standby cannot be founded yet");
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    });
+    fetching
+}
+
+/// § Until this is false, clients get LOADING, because the first copy would delete their writes.
+pub(super) fn is_pending(shared: &Shared) -> bool {
+    !shared.config.standby_of.0.is_empty() && shared.replication.replicas.topology().pairing().version == 0
+}
+
+/// An error stops the node, which would otherwise take writes although it is configured as a standby.
+pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
+    let Ok(login) = parse_login(&shared.config.standby_of.0) else { return Ok(()) };
+    let (site, mut told) =
+        (Site::new(shared.replication.clone(), &shared.config, dial_by_tcp(&shared.config)), String::new());
+    while is_pending(shared) {
+        let pause = match Box::pin(site.begin_once(login.clone())).await {
+            Ok(()) | Err(OrderError::Unknown(_)) => STORED_POLL,
+            Err(OrderError::Source(error)) => {
+                if std::mem::replace(&mut told, error.to_string()) != told {
+                    tracing::warn!(%error, "standby-of is not in force yet");
+                }
+                RETRY_PAUSE
+            }
+            Err(error) => return Err(format!("standby-of: {error}").into()),
+        };
+        tokio::time::sleep(pause).await;
+    }
+    shared.is_loading.store(false, Ordering::Release);
+    match shared.replication.replicas.topology().pairing().source() {
+        None => tracing::warn!("standby-of is ignored, because this cluster is a primary; remove the setting"),
+        Some(source) if source.login != login => {
+            tracing::warn!(source = %source.login, "standby-of counts only at the founding; see `kvorum cluster follow`");
+        }
+        Some(_) => (),
+    }
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Changes the cluster's part in a pair (`cluster/pairing.rs`), and puts its status together from the groups' leaders.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timestamp;
+use crate::cluster::{
+    FollowStatus, GroupId, LinkState, LinkStatus, MetaOp, PairStatus, Pairing, Promotion, PromotionStep, Role,
+    RoleName, StandbyStatus, Task, Topology,
+};
+use crate::group::Group;
+use crate::raft::Ask;
+use crate::replication::failure::Failure;
+use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
+use crate::replication::settings::cluster_config::ClusterSettings;
+
+const WAIT_MAX: Duration = Duration::from_millis(500);
+const NO_LEADER: &str = "a group of this standby has no leader that answers";
+
+/// What only the node of a link knows. The meta leader keeps one for its errands, under the meta group's id.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct LinkNote {
+    pub state: LinkState,
+    pub trouble: Option<String>,
+    /// The group logs this only once a second.
+    pub complete_at: Option<Timestamp>,
+}
+
+/// The answer to [`Ask::PairReport`] is a list of these.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(in crate::replication) struct PairReport {
+    group: GroupId,
+    generation: u64,
+    note: LinkNote,
+    lag_ms: u64,
+    is_whole: bool,
+    copied_slots: u64,
+    key_count: u64,
+    reached: Option<Promotion>,
+}
+
+impl ClusterSettings {
+    /// Fails unless `known` is still the newest record, even if `change` changes nothing.
+    pub(crate) async fn change_pairing(
+        &self,
+        known: &Pairing,
+        change: &(dyn Fn(&mut Pairing) + Sync),
+    ) -> Result<(), Failure> {
+        let mut next = known.clone();
+        change(&mut next);
+        next.version += u64::from(next != *known);
+        let version = next.version;
+        self.meta.propose_anywhere(&MetaOp::Pair(Box::new(next))).await?;
+        wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().pairing().version >= version).await;
+        Ok(())
+    }
+
+    /// `None` for a cluster that has never been in a pair.
+    pub(crate) async fn pair_status(&self) -> Option<PairStatus> {
+        let topology = Some(self.replicas.newest_topology()).filter(|topology| topology.pairing().version > 0)?;
+        let (pairing, reports) = (topology.pairing(), self.pair_reports(&topology).await);
+        let is_settled = covers(&topology, &reports, &|_| true);
+        let link = worst_link(pairing, &reports).map(|link| match is_settled {
+            true => link,
+            false => StandbyStatus { state: LinkState::Connecting, trouble: Some(NO_LEADER.to_owned()), ..link },
+        });
+        Some(PairStatus {
+            role: match pairing.role {
+                Role::Primary => RoleName::Primary,
+                Role::Sealed(_) => RoleName::Sealed,
+                Role::Standby(_) => RoleName::Standby,
+            },
+            era: pairing.era,
+            has_standby: pairing.has_standby,
+            is_settled,
+            link,
+            promotion: pairing.errand.as_ref().map(|errand| match errand.task {
+                Task::Seal(_) => PromotionStep::Sealing,
+                Task::Lift => PromotionStep::Cancelling,
+                Task::GiveWay(_) => PromotionStep::TurningSource,
+            }),
+            trouble: reports
+                .into_iter()
+                .find(|report| report.group == GroupId::META)
+                .and_then(|meta| meta.note.trouble),
+        })
+    }
+
+    /// Whether every group has applied the source's seals for this promotion.
+    pub(crate) async fn has_reached(&self, topology: &Topology, promotion: Promotion) -> bool {
+        covers(topology, &self.pair_reports(topology).await, &|report| report.reached == Some(promotion))
+    }
+
+    /// The worst link of the groups that this node leads, and of its replicas that have no leader.
+    pub(crate) fn standby_status_here(&self) -> Option<StandbyStatus> {
+        worst_link(self.replicas.newest_topology().pairing(), &self.own_pair_reports())
+    }
+
+    /// A standby as INFO and ROLE show it: like a replica.
+    pub(super) async fn standby_as_replica(&self) -> Option<FollowStatus> {
+        let topology =
+            Some(self.replicas.newest_topology()).filter(|topology| topology.pairing().source().is_some())?;
+        as_replica(topology.pairing(), &self.pair_reports(&topology).await)
+    }
+
+    pub(super) fn standby_as_replica_here(&self) -> Option<FollowStatus> {
+        as_replica(self.replicas.newest_topology().pairing(), &self.own_pair_reports())
+    }
+
+    pub(in crate::replication) fn own_pair_reports(&self) -> Vec<PairReport> {
+        let (topology, notes) = (self.replicas.newest_topology(), self.link_notes.lock().clone());
+        let report = |group: &Group| {
+            let (pair, note) = (group.pair(), notes.get(&group.id()).cloned().unwrap_or_default());
+            let lag_ms = Timestamp::wall_now().0.saturating_sub(note.complete_at.unwrap_or(pair.complete_at).0);
+            PairReport {
+                group: group.id(),
+                // A group that has just been promoted takes writes only when its node has stored the topology.
+                generation: if group.leads() && group.is_following() != topology.is_primary() {
+                    pair.generation
+                } else {
+                    0
+                },
+                note,
+                lag_ms: if pair.mode.is_standby() { lag_ms.try_into().unwrap_or(0) } else { 0 },
+                is_whole: !group.lacks_snapshot(),
+                copied_slots: pair.copied_slots,
+                key_count: group.keyspace().counters().keys,
+                reached: topology.pairing().open_promotion().filter(|promotion| pair.has_reached(*promotion)),
+            }
+        };
+        let is_reported =
+            |group: &Group| topology.is_in_use(group.id()) && (group.leads() || !self.routes.is_led(group.id()));
+        let meta = notes.get(&GroupId::META).map(|note| PairReport { note: note.clone(), ..PairReport::default() });
+        self.replicas
+            .groups()
+            .iter()
+            .filter(|group| is_reported(group))
+            .map(|group| report(group))
+            .chain(meta)
+            .collect()
+    }
+
+    /// At most one for each group.
+    async fn pair_reports(&self, topology: &Topology) -> Vec<PairReport> {
+        let meta_leader = self.routes.hints().leader(GroupId::META).map(|leader| leader.node);
+        let leaders =
+            topology.groups().keys().filter_map(|group| self.routes.leader_of_group(*group)).chain(meta_leader);
+        let mut leaders: Vec<_> = leaders.filter(|node| *node != self.replicas.node()).collect();
+        leaders.sort_unstable();
+        leaders.dedup();
+        let answers =
+            join_all(leaders.into_iter().map(|node| self.peers.ask(node, Ask::PairReport, &[], WAIT_MAX))).await;
+        let mut reports = self.own_pair_reports();
+        reports.extend(
+            answers.iter().flatten().flat_map(|answer| postcard::from_bytes::<Vec<_>>(answer).unwrap_or_default()),
+        );
+        reports.sort_unstable_by_key(|report| (report.group, std::cmp::Reverse(report.generation)));
+        reports.dedup_by_key(|report| report.group);
+        reports
+    }
+}
+
+/// Whether each group with slots has logged the present role, and its report `holds`.
+fn covers(topology: &Topology, reports: &[PairReport], holds: &dyn Fn(&PairReport) -> bool) -> bool {
+    let counts = |report: &PairReport| report.generation == topology.pairing().generation && holds(report);
+    topology.groups_in_use().all(|group| reports.iter().any(|report| report.group == group && counts(report)))
+}
+
+fn worst_link(pairing: &Pairing, reports: &[PairReport]) -> Option<StandbyStatus> {
+    let groups = || reports.iter().filter(|report| report.group != GroupId::META);
+    let worst_first = [LinkState::Stopped, LinkState::Sync, LinkState::Connecting, LinkState::Connected];
+    let notes = || worst_first.into_iter().flat_map(|state| groups().filter(move |report| report.note.state == state));
+    Some(StandbyStatus {
+        source: pairing.source()?.login.to_string(),
+        state: notes().next().map_or(LinkState::Connected, |report| report.note.state),
+        lag_ms: groups().map(|report| report.lag_ms).max().unwrap_or(0),
+        is_whole: groups().all(|report| report.is_whole),
+        copied_slots: groups().map(|report| report.copied_slots).sum(),
+        trouble: notes().find_map(|report| report.note.trouble.clone()),
+    })
+}
+
+fn as_replica(pairing: &Pairing, reports: &[PairReport]) -> Option<FollowStatus> {
+    let (source, link) = (pairing.source()?, worst_link(pairing, reports)?);
+    let address = source.login.addresses.first()?;
+    Some(FollowStatus {
+        host: address.host.clone(),
+        port: address.port,
+        replication_id: if link.is_whole {
+            format!("{:0>40}", source.lineage.cluster.to_string())
+        } else {
+            String::new()
+        },
+        offset: 0,
+        key_count: reports.iter().map(|report| report.key_count).sum(),
+        link: LinkStatus { state: link.state, lag_bytes: 0, silent_seconds: link.lag_ms / 1000, trouble: link.trouble },
+    })
+}

@@ -1,0 +1,149 @@
+//! What a standby and its source tell each other, as the argument and the reply of `STANDBY CALL`.
+//!
+//! Each is postcard behind its CRC-32. A request begins with the standby's feature level, so that a later release can
+//! refuse it before it reads the rest.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{ClusterId, Counterpart, Definitions, GroupId, Lineage, NodeId, Promotion};
+use crate::group::{CopyHead, LogPlace, SupplyError, Track};
+use crate::slot::SlotSet;
+
+/// Above the largest budget, and above the definitions or the tracks of all groups.
+pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub level: u16,
+    /// `None` only for the first `Hello`.
+    pub expected: Option<Lineage>,
+    pub call: Call,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Call {
+    Hello,
+    /// Asks for the definitions if they are newer than this version.
+    Definitions(u64),
+    /// Gives one piece for each call. Together they have about `bytes_max`.
+    Groups {
+        calls: Vec<(GroupId, GroupCall)>,
+        slots: SlotSet,
+        bytes_max: usize,
+    },
+    Fetch {
+        rest: Rest,
+        bytes_max: usize,
+    },
+    Seal(Promotion),
+    Lift(Promotion),
+    GiveWay(Promotion, Counterpart),
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum GroupCall {
+    Present,
+    /// The track as of the group's promotion.
+    Origin,
+    Entries(LogPlace),
+    Copy,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    pub lineage: Lineage,
+    /// Any other group below `next_group` is dissolved.
+    pub groups: Vec<GroupId>,
+    pub next_group: GroupId,
+    /// The promotion for which the source refuses writes. Its functions and indexes are final then.
+    pub seal: Option<Promotion>,
+    pub definitions_version: u64,
+    /// For `Hello`.
+    pub hash_secret: Option<[u64; 4]>,
+    pub definitions: Option<Box<Definitions>>,
+    pub pieces: Vec<Result<Piece, SupplyError>>,
+}
+
+/// The beginning, or a further part, of a replica's answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub label: Label,
+    pub bytes: Bytes,
+    pub rest: Option<Rest>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Label {
+    Track(Track),
+    Entries { commit_index: Option<u64>, is_cut: bool, total_bytes: usize },
+    Copy(CopyHead),
+    Continued,
+}
+
+/// Names what a node holds for the next `Fetch`. § It counts once, so a lost piece ends the transfer.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Rest {
+    pub(super) node: NodeId,
+    pub(super) id: u64,
+}
+
+/// The source sends these as error replies.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SourceRefusal {
+    #[error("the request is damaged")]
+    Damaged,
+    #[error("the source is at feature level {own} and the standby at {theirs}; upgrade the standby")]
+    OlderStandby { own: u16, theirs: u16 },
+    #[error("a standby needs its source at feature level 5; upgrade all of the source's nodes")]
+    Level,
+    #[error("this is cluster {own}, and the standby's source is cluster {expected}; see `kvorum cluster follow`")]
+    OtherCluster { own: ClusterId, expected: ClusterId },
+    #[error("this cluster is in era {own}, and a promotion has begun era {expected} since")]
+    LowerEra { own: u64, expected: u64 },
+    #[error(
+        "a group of the source was reset and has lost its keys, which the standby still has; run `kvorum cluster \
+         promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again"
+    )]
+    Reset,
+    #[error("this cluster is a standby itself; see `kvorum cluster follow`")]
+    Standby,
+    #[error("the source's meta group has not confirmed the change ({0})")]
+    Unconfirmed(String),
+}
+
+impl Request {
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub(super) fn decode(bytes: &[u8], own: u16) -> Result<Self, SourceRefusal> {
+        match decode(bytes) {
+            Some(theirs) if theirs < own => Err(SourceRefusal::OlderStandby { own, theirs }),
+            Some(_) | None => decode(bytes).ok_or(SourceRefusal::Damaged),
+        }
+    }
+}
+
+impl Answer {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        decode(bytes)
+    }
+}
+
+fn encode(message: &impl Serialize) -> Vec<u8> {
+    let mut bytes = postcard::to_stdvec(&([0_u8; 4], message)).expect("numbers and texts encode");
+    let checksum = crc32fast::hash(&bytes[4..]);
+    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (checksum, message) = bytes.split_first_chunk()?;
+    (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then(|| postcard::from_bytes(message).ok())?
+}

@@ -1,0 +1,9 @@
+//! The source's side of a standby (`standby/mod.rs`). Any node answers a standby's request (`relay`) by asking the
+//! replicas that have the entries or keys (`parcels`). `messages` has the formats.
+
+mod messages;
+mod parcels;
+mod relay;
+
+pub(crate) use messages::{ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, Rest};
+pub(super) use parcels::Supply;

@@ -1,0 +1,172 @@
+//! A replica's answers for a standby. What does not fit into one message waits here as a *parcel*.
+//!
+//! § A parcel is dropped when nobody fetches it, and sooner if writes need its memory.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::messages::{GroupCall, Label, Piece, Rest};
+use crate::cluster::GroupId;
+use crate::collections::SortedMap;
+use crate::group::{Extract, SlotImage, SupplyError};
+use crate::ledger::{Grant, Part, Patience, STALL_POLL};
+use crate::raft::blocking;
+use crate::random;
+use crate::replication::peers::Peers;
+use crate::replication::replicas::Replicas;
+use crate::replication::routes::Routes;
+use crate::replication::settings::ClusterSettings;
+use crate::slot::SlotSet;
+
+/// Leaves room for the label in one answer to a peer.
+const PIECE_BYTES_MAX: usize = 224 << 10;
+const IDLE_MAX: Duration = Duration::from_secs(30);
+const PARCEL_COUNT_MAX: usize = 1024;
+/// Writers save a replaced record for each image of its slot.
+const IMAGE_COUNT_MAX: usize = 16;
+
+/// Gives this cluster's entries and keys to a standby.
+pub(crate) struct Supply {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) routes: Arc<Routes>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) settings: Arc<ClusterSettings>,
+    parcels: Mutex<SortedMap<u64, (Parcel, Instant)>>,
+    parked: Notify,
+}
+
+/// The body of `Ask::Supply`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Order {
+    Begin { group: GroupId, call: GroupCall, slots: SlotSet, bytes_max: usize },
+    Continue { id: u64, bytes_max: usize },
+}
+
+struct Parcel {
+    parts: VecDeque<Bytes>,
+    /// Yields further parts.
+    image: Option<Box<SlotImage>>,
+    grant: Grant,
+}
+
+impl Supply {
+    pub(in crate::replication) fn new(
+        replicas: &Arc<Replicas>,
+        routes: &Arc<Routes>,
+        peers: &Arc<Peers>,
+        settings: &Arc<ClusterSettings>,
+    ) -> Self {
+        let (replicas, routes, peers, settings) = (replicas.clone(), routes.clone(), peers.clone(), settings.clone());
+        Self { replicas, routes, peers, settings, parcels: Mutex::default(), parked: Notify::new() }
+    }
+
+    /// How many bytes of entries or pages this node should hold at once, for one request of a standby.
+    pub(crate) fn budget_bytes(&self) -> usize {
+        (self.replicas.ledger().balance().grantable_bytes() / 32).clamp(64 << 10, 4 << 20) as usize
+    }
+
+    /// Runs until aborted.
+    pub(crate) async fn drop_idle_parcels(self: Arc<Self>) {
+        loop {
+            if self.parcels.lock().is_empty() {
+                self.parked.notified().await;
+            }
+            tokio::time::sleep(STALL_POLL).await;
+            let mut images = Vec::new();
+            self.parcels.lock().retain(|_, (parcel, at)| {
+                let stays = at.elapsed() < IDLE_MAX && !self.replicas.ledger().abandons(at.elapsed(), Patience::Step);
+                images.extend(parcel.image.take_if(|_| !stays));
+                stays
+            });
+            if !images.is_empty() {
+                tracing::warn!("a standby's copy has stalled, and is abandoned");
+                let _ = blocking(move || drop(images)).await;
+            }
+        }
+    }
+
+    pub(in crate::replication) async fn answer_peer(&self, body: &[u8]) -> Result<Piece, SupplyError> {
+        self.fill(postcard::from_bytes(body).map_err(|_| SupplyError::Unavailable)?).await
+    }
+
+    pub(super) async fn fill(&self, order: Order) -> Result<Piece, SupplyError> {
+        let (label, mut parcel, bytes_max) = match order {
+            Order::Begin { group, call, slots, bytes_max } => {
+                let (label, parcel) = self.begin(group, call, slots, bytes_max.min(self.budget_bytes())).await?;
+                (label, parcel, bytes_max)
+            }
+            Order::Continue { id, bytes_max } => {
+                (Label::Continued, self.parcels.lock().remove(&id).ok_or(SupplyError::Dropped)?.0, bytes_max)
+            }
+        };
+        if let Some(mut image) = parcel.image.take_if(|_| parcel.parts.is_empty()) {
+            let encode = move || {
+                let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;
+                Some(((!frames.is_empty()).then_some(image), frames))
+            };
+            let (image, frames) = blocking(encode).await.ok().flatten().ok_or(SupplyError::Dropped)?;
+            parcel.grant.record(frames.capacity() as u64);
+            (parcel.image, parcel.parts) = (image, [frames.into()].into());
+        }
+        let (mut bytes, bytes_max) = (BytesMut::new(), bytes_max.min(PIECE_BYTES_MAX));
+        while let Some(part) = parcel.parts.front_mut().filter(|_| bytes.len() < bytes_max) {
+            bytes.extend_from_slice(&part.split_to(part.len().min(bytes_max - bytes.len())));
+            parcel.parts.pop_front_if(|part| part.is_empty());
+        }
+        let rest = (parcel.image.is_some() || !parcel.parts.is_empty()).then(|| {
+            let id = random::draw_u64();
+            self.parcels.lock().insert(id, (parcel, Instant::now()));
+            self.parked.notify_one();
+            Rest { node: self.replicas.node(), id }
+        });
+        Ok(Piece { label, bytes: bytes.freeze(), rest })
+    }
+
+    async fn begin(
+        &self,
+        group: GroupId,
+        call: GroupCall,
+        slots: SlotSet,
+        bytes_max: usize,
+    ) -> Result<(Label, Parcel), SupplyError> {
+        let group = self.replicas.group(group).ok_or(SupplyError::Unavailable)?;
+        if !self.has_room_for(call) {
+            return Err(SupplyError::Memory);
+        }
+        let empty =
+            Parcel { parts: VecDeque::new(), image: None, grant: Grant::new(self.replicas.ledger(), Part::Transfers) };
+        Ok(match call {
+            GroupCall::Present => (Label::Track(group.present_track().await?), empty),
+            GroupCall::Origin => {
+                // This fails until the group has logged its promotion. A younger group is followed from its start.
+                group.present_track().await?;
+                (Label::Track(group.pair().origin.clone().unwrap_or_default()), empty)
+            }
+            GroupCall::Entries(after) => {
+                let Extract { parts, commit_index, is_cut, grant } = group.extract(after, slots, bytes_max).await?;
+                let total_bytes = parts.iter().map(Bytes::len).sum();
+                (Label::Entries { commit_index, is_cut, total_bytes }, Parcel { parts, image: None, grant })
+            }
+            GroupCall::Copy => {
+                let (head, image) = group.take_slot_image(slots).await.ok_or(SupplyError::Unavailable)?;
+                (Label::Copy(head), Parcel { image: Some(Box::new(image)), ..empty })
+            }
+        })
+    }
+
+    fn has_room_for(&self, call: GroupCall) -> bool {
+        let (balance, parcels) = (self.replicas.ledger().balance(), self.parcels.lock());
+        let held_bytes: u64 = parcels.values().map(|(parcel, _)| parcel.grant.bytes()).sum();
+        let image_count = parcels.values().filter(|(parcel, _)| parcel.image.is_some()).count();
+        parcels.len() < PARCEL_COUNT_MAX
+            && (held_bytes < balance.working_bytes / 16 || !balance.is_spent())
+            && (!matches!(call, GroupCall::Copy) || image_count < if balance.is_spent() { 1 } else { IMAGE_COUNT_MAX })
+    }
+}

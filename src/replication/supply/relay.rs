@@ -1,0 +1,168 @@
+//! Answers a standby's request on any node, so that the standby needs only one address.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::{StreamExt, stream};
+
+use super::messages::{Answer, Call, GroupCall, Piece, Request, SourceRefusal};
+use super::parcels::{Order, Supply};
+use crate::cluster::{GroupId, Lineage, NodeId, Pairing, Role, STANDBY_LEVEL, Topology};
+use crate::group::SupplyError;
+use crate::ledger::{Grant, Part};
+use crate::raft::Ask;
+use crate::slot::{SLOT_COUNT, SlotSet};
+
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+const CALLS_AT_ONCE: usize = 8;
+const PIECE_BYTES_MIN: usize = 1 << 10;
+/// Long enough to read the largest entry from a disk. A call ends sooner when its group has another leader.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+
+impl Supply {
+    /// The reply to `STANDBY CALL`.
+    pub(crate) async fn answer(&self, request: &[u8]) -> Result<Vec<u8>, SourceRefusal> {
+        let topology = self.replicas.newest_topology();
+        if request.len() > REQUEST_BYTES_MAX {
+            return Err(SourceRefusal::Damaged);
+        }
+        let Request { expected, call, .. } = Request::decode(request, topology.level())?;
+        check(&topology, expected, &call)?;
+        let mut pieces = Vec::new();
+        match call {
+            Call::Hello | Call::Definitions(_) => (),
+            Call::Groups { ref calls, slots, bytes_max } => {
+                if !topology.pairing().has_standby {
+                    self.record(&|next| next.has_standby = next.source().is_none()).await?;
+                }
+                let bytes_max = (bytes_max.min(self.budget_bytes()) / calls.len().max(1)).max(PIECE_BYTES_MIN);
+                let calls: Vec<_> = calls.iter().map(|call| self.call_group(*call, slots, bytes_max)).collect();
+                pieces = stream::iter(calls).buffered(CALLS_AT_ONCE).collect().await;
+            }
+            Call::Fetch { rest, bytes_max } => {
+                let bytes_max = bytes_max.clamp(PIECE_BYTES_MIN, self.budget_bytes());
+                pieces.push(self.gather(rest.node, Order::Continue { id: rest.id, bytes_max }).await);
+            }
+            Call::Seal(promotion) if topology.pairing().role == Role::Sealed(promotion) => (),
+            Call::Seal(promotion) => self.record(&|next| next.seal(promotion)).await?,
+            Call::Lift(promotion) => self.record(&|next| next.lift(promotion)).await?,
+            Call::GiveWay(promotion, ref source) => self.record(&|next| next.give_way(promotion, source)).await?,
+        }
+        // § The list of groups must not show a reset that the check has not seen.
+        let topology = self.replicas.newest_topology();
+        check(&topology, expected, &call)?;
+        let (definitions_version, role) = (topology.definitions_version(), &topology.pairing().role);
+        let has_news = matches!(call, Call::Definitions(known) if known < definitions_version);
+        let answer = Answer {
+            lineage: topology.lineage(),
+            groups: topology.groups().keys().copied().collect(),
+            next_group: topology.next_group(),
+            seal: if let (Role::Sealed(promotion), true) = (role, topology.is_read_only()) {
+                Some(*promotion)
+            } else {
+                None
+            },
+            definitions_version,
+            hash_secret: matches!(call, Call::Hello).then(|| topology.hash_secret()),
+            definitions: has_news.then(|| Box::new(topology.definitions())),
+            pieces,
+        };
+        Ok(answer.encode())
+    }
+
+    async fn record(&self, change: &(dyn Fn(&mut Pairing) + Sync)) -> Result<(), SourceRefusal> {
+        let known = self.replicas.newest_topology();
+        self.settings
+            .change_pairing(known.pairing(), change)
+            .await
+            .map_err(|failure| SourceRefusal::Unconfirmed(failure.0))
+    }
+
+    /// Asks the leader. § Entries count as purged only if no replica has them: the leader may be a new replica.
+    async fn call_group(
+        &self,
+        (group, call): (GroupId, GroupCall),
+        slots: SlotSet,
+        bytes_max: usize,
+    ) -> Result<Piece, SupplyError> {
+        let (order, mut changes) = (Order::Begin { group, call, slots, bytes_max }, self.routes.changes());
+        let present_leader = || self.routes.leader_of_group(group).unwrap_or(self.replicas.node());
+        let leader = present_leader();
+        let is_replaced = async { while changes.changed().await.is_ok() && present_leader() == leader {} };
+        let answer = tokio::select! {
+            biased;
+            answer = self.gather(leader, order) => answer,
+            () = is_replaced => Err(SupplyError::Unavailable),
+        };
+        let (Err(mut error @ (SupplyError::Purged | SupplyError::Memory)), GroupCall::Entries(_)) =
+            (answer.as_ref().map_err(|error| *error), call)
+        else {
+            return answer;
+        };
+        let (topology, reachable) = (self.replicas.newest_topology(), self.peers.reachable());
+        let homes: Vec<_> = topology.group(group).into_iter().flat_map(|info| info.homes()).collect();
+        for node in homes.into_iter().filter(|node| *node != leader && reachable.contains(node)) {
+            match self.gather(node, order).await {
+                Ok(piece) if !piece.bytes.is_empty() => return Ok(piece),
+                Err(SupplyError::Memory) => error = SupplyError::Memory,
+                Ok(_) | Err(_) => (),
+            }
+        }
+        Err(error)
+    }
+
+    /// Joins pieces up to the order's size, since each round trip to the standby is long.
+    async fn gather(&self, node: NodeId, order: Order) -> Result<Piece, SupplyError> {
+        let (Order::Begin { bytes_max, .. } | Order::Continue { bytes_max, .. }) = order;
+        // An extract ends with the entry that exceeds its size.
+        let bytes_max = bytes_max + bytes_max / 2;
+        let Piece { label, bytes, mut rest } = self.order_from(node, order).await?;
+        let (mut bytes, mut grant) = (BytesMut::from(bytes), Grant::new(self.replicas.ledger(), Part::Transfers));
+        while let Some(id) = rest.map(|rest| rest.id).filter(|_| bytes.len() < bytes_max) {
+            let next = self.order_from(node, Order::Continue { id, bytes_max: bytes_max - bytes.len() }).await?;
+            bytes.extend_from_slice(&next.bytes);
+            grant.record(bytes.capacity() as u64);
+            rest = next.rest;
+        }
+        Ok(Piece { label, bytes: bytes.freeze(), rest })
+    }
+
+    async fn order_from(&self, node: NodeId, order: Order) -> Result<Piece, SupplyError> {
+        let answer = if node == self.replicas.node() {
+            tokio::time::timeout(WAIT_MAX, Box::pin(self.fill(order))).await.ok()
+        } else {
+            let body = postcard::to_stdvec(&order).expect("numbers encode");
+            let answer = self.peers.ask(node, Ask::Supply, &body, WAIT_MAX).await;
+            answer.ok().and_then(|answer| postcard::from_bytes(&answer).ok())
+        };
+        answer.unwrap_or(Err(SupplyError::Unavailable))
+    }
+}
+
+/// § Another cluster, a lower era or a reset group stops the link, and never empties the standby.
+fn check(topology: &Topology, expected: Option<Lineage>, call: &Call) -> Result<(), SourceRefusal> {
+    let own = topology.lineage();
+    let expected = expected.or(matches!(call, Call::Hello).then_some(own)).ok_or(SourceRefusal::Damaged)?;
+    let is_sound = match call {
+        Call::Groups { calls, .. } => calls.len() <= SLOT_COUNT && calls.is_sorted_by(|one, next| one.0 < next.0),
+        Call::GiveWay(_, source) => !source.login.addresses.is_empty(),
+        Call::Hello | Call::Definitions(_) | Call::Fetch { .. } | Call::Seal(_) | Call::Lift(_) => true,
+    };
+    Err(if !is_sound {
+        SourceRefusal::Damaged
+    } else if topology.level() < STANDBY_LEVEL {
+        SourceRefusal::Level
+    } else if own.cluster != expected.cluster {
+        SourceRefusal::OtherCluster { own: own.cluster, expected: expected.cluster }
+    } else if matches!(call, Call::Lift(_) | Call::GiveWay(..)) {
+        return Ok(());
+    } else if topology.pairing().source().is_some() {
+        SourceRefusal::Standby
+    } else if own.era < expected.era {
+        SourceRefusal::LowerEra { own: own.era, expected: expected.era }
+    } else if own.reset_count != expected.reset_count {
+        SourceRefusal::Reset
+    } else {
+        return Ok(());
+    })
+}

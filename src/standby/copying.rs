@@ -1,0 +1,88 @@
+//! Replaces the slots that one of the source's groups serves by a copy (`group/replica/slot_copy.rs`).
+//!
+//! § The copy is spooled whole before the old keys go, so a source that is lost meanwhile costs the standby nothing.
+//! § It is newer than all tracks, so the logs continue it even if its slots move at the source.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use super::error::LinkError;
+use super::planner::{Batch, Planner};
+use super::source::Source;
+use super::writer::Writer;
+use crate::cluster::{GroupId, LinkState};
+use crate::command::op::KEY_BYTES_MAX;
+use crate::files::Spool;
+use crate::group::{GroupState, PairChange};
+use crate::ledger::{Grant, Part};
+use crate::raft::blocking;
+use crate::replication::{Call, GroupCall, Label, Piece};
+use crate::slot::{Slot, SlotSet};
+
+const BATCH_BYTES_MIN: usize = 128 << 10;
+/// One change in a page holds a key and as many bytes of its value.
+const PAGE_BYTES_MAX: usize = 2 * KEY_BYTES_MAX + (1 << 20);
+
+/// The planner must have no batches left.
+pub(super) async fn copy_from(
+    group: GroupId,
+    source: &mut Source,
+    planner: &mut Planner,
+    writer: &mut Writer,
+) -> Result<(), LinkError> {
+    let (site, wanted) = (&writer.site, planner.state.wanted_slots());
+    let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.replication.supply.budget_bytes());
+    let first = source.call(Call::Groups { calls, slots: wanted, bytes_max }).await?.pieces.pop();
+    let Some(Piece { label: Label::Copy(head), mut bytes, mut rest }) = first.transpose()? else {
+        return Err(LinkError::Damaged);
+    };
+    // Only now, because this state keeps an operator from promoting the standby of a lost source.
+    site.note(writer.group.id(), &|note| (note.state, note.trouble) = (LinkState::Sync, None));
+    let named = head.slots.iter().map(|(slot, _)| Slot::new(slot.get()).filter(|slot| wanted.contains(*slot)));
+    let slots: SlotSet = named.collect::<Option<_>>().ok_or(LinkError::Damaged)?;
+    let spool = Arc::new(Spool::new(site.directory.clone(), site.free_bytes_min));
+    let mut grant = Grant::new(site.replication.replicas.ledger(), Part::Transfers);
+    loop {
+        grant.record(bytes.len() as u64);
+        let spool = spool.clone();
+        blocking(move || spool.write(&bytes)).await.flatten().map_err(LinkError::Spool)?;
+        let Some(next) = rest else { break };
+        if !writer.group.leads() {
+            return Err(LinkError::Ended);
+        }
+        Piece { bytes, rest, .. } = source.fetch(next).await?;
+    }
+    spool.close();
+    if !source.is_current() {
+        return Err(LinkError::Ended);
+    }
+    let (slot_count, bytes) = (head.slots.len(), spool.figures().written_bytes);
+    tracing::info!(group = %writer.group.id(), slot_count, bytes, "loading a copy from the source");
+    planner.change(PairChange::Clear(slots));
+    writer.write_all(planner.take_batches()).await?;
+    while !spool.figures().is_drained() {
+        let (spool, state) = (spool.clone(), writer.group.state().clone());
+        let batch = blocking(move || next_batch(&spool, slots, &state)).await.flatten().map_err(LinkError::Spool)?;
+        grant.record(batch.ops.bytes.len() as u64);
+        writer.write_all(vec![batch]).await?;
+    }
+    planner.change(PairChange::Loaded { group, head });
+    writer.write_all(planner.take_batches()).await
+}
+
+/// Blocks. § The pages are checked here, because a damaged page in the log would stop every replica.
+fn next_batch(mut spool: &Spool, slots: SlotSet, state: &GroupState) -> io::Result<Batch> {
+    let (mut batch, mut page, mut head) = (Batch::default(), Vec::new(), [0; 6]);
+    while batch.ops.bytes.len() < BATCH_BYTES_MIN && !spool.figures().is_drained() {
+        spool.read_exact(&mut head)?;
+        let [low, high, length @ ..] = head;
+        let (slot, length) = (Slot::new(u16::from_le_bytes([low, high])), u32::from_le_bytes(length) as usize);
+        let slot =
+            slot.filter(|slot| slots.contains(*slot) && length <= PAGE_BYTES_MAX).ok_or(io::ErrorKind::InvalidData)?;
+        page.resize(length, 0);
+        spool.read_exact(&mut page)?;
+        state.keyspace.check_page(slot, &page).map_err(io::Error::other)?;
+        batch.ops.push_page(slot, &page);
+    }
+    Ok(batch)
+}

@@ -1,0 +1,133 @@
+//! The meta leader's work at the other cluster: copying its definitions, and the steps of a planned promotion.
+//!
+//! Each step is in the meta group's record and can be repeated, so a promotion goes on without its operator and
+//! through any failover.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::error::LinkError;
+use super::source::{Site, Source};
+use crate::cluster::{Counterpart, Errand, GroupId, Lineage, Login, MetaOp, Pairing, Promotion, Task, Topology};
+use crate::planted::{self, Bug};
+use crate::replication::{Answer, Call};
+
+const DEFINITIONS_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const SEALS_POLL: Duration = Duration::from_millis(10);
+/// A promotion is cancelled when the source may have refused writes for this long.
+const SEALED_MAX: Duration = Duration::from_secs(30);
+
+struct Errands<'a> {
+    site: &'a Site,
+    source: Source,
+    /// When the source was last known to take writes, as far as this leader has seen.
+    open_at: Instant,
+    /// The source's answer once it is sealed.
+    sealed: Option<Answer>,
+}
+
+/// Runs until this node no longer leads the meta group, or the cluster's role changes.
+pub(super) async fn run_errands(site: &Site) -> GroupId {
+    let first = site.topology();
+    let Some(counterpart) = counterpart_of(first.pairing()) else { return GroupId::META };
+    let source = Source::new(site, counterpart, first.pairing().generation, GroupId::META);
+    let mut errands = Errands { site, source, open_at: Instant::now(), sealed: None };
+    loop {
+        let topology = site.topology();
+        if !site.replication.meta.leads()
+            || !errands.source.is_current()
+            || counterpart_of(topology.pairing()).is_none()
+        {
+            return GroupId::META;
+        }
+        let outcome = Box::pin(errands.step(&topology)).await;
+        let trouble = outcome.as_ref().err().filter(|error| !matches!(error, LinkError::Ended));
+        site.note(GroupId::META, &|note| note.trouble = trouble.map(ToString::to_string));
+        if site.topology().pairing().version == topology.pairing().version {
+            site.pause(outcome.unwrap_or(RETRY_PAUSE)).await;
+        }
+    }
+}
+
+fn counterpart_of(pairing: &Pairing) -> Option<&Counterpart> {
+    pairing.source().or(pairing.errand.as_ref().map(|errand| &errand.at))
+}
+
+impl Errands<'_> {
+    /// Returns the pause before the next step.
+    async fn step(&mut self, topology: &Topology) -> Result<Duration, LinkError> {
+        let pairing = topology.pairing();
+        let call = match &pairing.errand {
+            Some(Errand { task: Task::Seal(back), promotion, .. }) => {
+                return self.seal(topology, *promotion, back).await;
+            }
+            Some(Errand { task: Task::Lift, promotion, .. }) => Some(Call::Lift(*promotion)),
+            Some(Errand { task: Task::GiveWay(own), promotion, .. }) => Some(Call::GiveWay(*promotion, own.clone())),
+            None => None,
+        };
+        self.open_at = Instant::now();
+        let Some(call) = call else { return self.copy_definitions(pairing).await.map(|()| DEFINITIONS_INTERVAL) };
+        self.source.call(call).await?;
+        self.site.replication.settings.change_pairing(pairing, &|next| next.errand = None).await?;
+        Ok(Duration::ZERO)
+    }
+
+    async fn copy_definitions(&mut self, pairing: &Pairing) -> Result<(), LinkError> {
+        if let Some(definitions) = self.source.call(Call::Definitions(pairing.definitions_version)).await?.definitions {
+            let op = MetaOp::CopyDefinitions { generation: pairing.generation, definitions };
+            self.site.replication.meta.propose_anywhere(&op).await?;
+        }
+        Ok(())
+    }
+
+    /// § Commits the promotion only when every group has applied the source's seals, and the definitions are final.
+    async fn seal(&mut self, topology: &Topology, promotion: Promotion, back: &Login) -> Result<Duration, LinkError> {
+        let (settings, pairing) = (&self.site.replication.settings, topology.pairing());
+        let Some(sealed) = self.sealed.as_ref().filter(|answer| answer.seal == Some(promotion)) else {
+            self.give_up_if_late(pairing).await?;
+            // A source that answers without a seal is still finishing its slot moves.
+            let is_sealed = self.sealed.insert(self.source.call(Call::Seal(promotion)).await?).seal == Some(promotion);
+            self.open_at = Instant::now();
+            return Ok(if is_sealed { Duration::ZERO } else { 5 * SEALS_POLL });
+        };
+        let lineage = Lineage { era: sealed.lineage.era.saturating_add(1), ..topology.lineage() };
+        if pairing.definitions_version < sealed.definitions_version {
+            self.give_up_if_late(pairing).await?;
+            return self.copy_definitions(pairing).await.map(|()| SEALS_POLL);
+        } else if !settings.has_reached(topology, promotion).await {
+            return self.give_up_if_late(pairing).await.map(|()| SEALS_POLL);
+        }
+        let (at, task) = (self.source.counterpart.clone(), Task::GiveWay(Counterpart { login: back.clone(), lineage }));
+        let errand = Errand { at, promotion, task };
+        let commit = |next: &mut Pairing| {
+            next.promote(lineage.era);
+            (next.has_standby, next.errand) = (true, Some(errand.clone()));
+        };
+        settings.change_pairing(pairing, &commit).await?;
+        Ok(Duration::ZERO)
+    }
+
+    async fn give_up_if_late(&self, pairing: &Pairing) -> Result<(), LinkError> {
+        if self.open_at.elapsed() < SEALED_MAX {
+            return Ok(());
+        }
+        tracing::warn!("the promotion is cancelled, because the source's last writes have not arrived in time");
+        self.site.cancel(pairing).await?;
+        Err(LinkError::Ended)
+    }
+}
+
+impl Site {
+    /// § The source hears of this only once it is logged, since another leader may be about to commit the promotion.
+    pub(super) async fn cancel(&self, pairing: &Pairing) -> Result<(), crate::replication::Failure> {
+        if let Some(Errand { at, promotion, .. }) =
+            pairing.errand.as_ref().filter(|_| planted::is(Bug::SealLiftedEarly))
+        {
+            let _ = Source::new(self, at, pairing.generation, GroupId::META).call(Call::Lift(*promotion)).await;
+        }
+        let cancel = |next: &mut Pairing| next.errand.iter_mut().for_each(|errand| errand.task = Task::Lift);
+        self.replication.settings.change_pairing(pairing, &cancel).await
+    }
+}

@@ -1,0 +1,37 @@
+//! Up to which time a group has all of the source's writes. Pure.
+//!
+//! § A leader of the source reports its commit index under a confirmed leadership. Once that entry is applied, the
+//! standby has every write that the group had acknowledged when the report was asked for. No clocks are compared.
+
+use std::collections::VecDeque;
+
+use crate::clock::Timestamp;
+use crate::cluster::GroupId;
+use crate::collections::SortedMap;
+use crate::group::PairState;
+
+/// Beyond this, every other report of a group is dropped.
+const REPORTS_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Freshness(SortedMap<GroupId, VecDeque<(u64, Timestamp)>>);
+
+impl Freshness {
+    pub fn note(&mut self, group: GroupId, commit_index: u64, asked_at: Timestamp) {
+        let reports = self.0.entry(group).or_default();
+        if reports.len() >= REPORTS_MAX {
+            *reports = reports.iter().copied().step_by(2).collect();
+        }
+        reports.push_back((commit_index, asked_at));
+    }
+
+    /// `None` while slots need a copy, or some group has not been followed up to any of its reports.
+    pub fn complete_at(&mut self, state: &PairState) -> Option<Timestamp> {
+        let times = state.tracks.iter().map(|(group, track)| {
+            let reports = self.0.get_mut(group)?;
+            reports.drain(..reports.iter().rposition(|(index, _)| *index <= track.place.index)?);
+            Some(reports.front()?.1)
+        });
+        times.min().flatten().filter(|_| state.wanted_slots().is_empty() && state.halt.is_none())
+    }
+}

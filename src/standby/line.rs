@@ -1,0 +1,138 @@
+//! A connection to the client port of the other cluster, with TLS and a login.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::error::{LinkError, OrderError};
+use crate::cluster::{Address, Login};
+use crate::config::{Config, SourceUrl};
+use crate::protocol::encode_command;
+use crate::raft::blocking;
+use crate::replication::ANSWER_BYTES_MAX;
+use crate::tls::{Connector, IdentityFiles, Stream};
+
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Longer than the source waits for one of its own nodes.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const LINE_BYTES_MAX: u64 = 1024;
+
+/// Makes a line, which connects at its first call. The simulation has lines of its own.
+pub(crate) type Dial = Arc<dyn Fn(&Login, &Address) -> Box<dyn Line> + Send + Sync>;
+
+pub(crate) trait Line: Send + Sync {
+    /// The reply to `STANDBY CALL request`. A line whose call has failed or was dropped is not used again.
+    fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>>;
+}
+
+struct TcpLine {
+    config: Arc<Config>,
+    login: Login,
+    address: Address,
+    stream: Option<BufReader<Stream>>,
+}
+
+pub(crate) fn dial_by_tcp(config: &Config) -> Dial {
+    let config = Arc::new(config.clone());
+    Arc::new(move |login, address| {
+        Box::new(TcpLine { config: config.clone(), login: login.clone(), address: address.clone(), stream: None })
+    })
+}
+
+pub(crate) fn parse_login(url: &str) -> Result<Login, OrderError> {
+    let (SourceUrl { has_tls, user, password, .. }, hosts) = SourceUrl::parse_cluster(url).ok_or(OrderError::Url)?;
+    let addresses = hosts.into_iter().map(|one| Address { host: one.host, port: one.port }).collect();
+    Ok(Login { addresses, user, password: password.map(|password| password.0), has_tls })
+}
+
+impl Line for TcpLine {
+    fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>> {
+        Box::pin(async move {
+            let (reply, address) = (self.exchange(&request).await, self.address.to_string());
+            Err(match reply {
+                Ok(Ok(answer)) => return Ok(answer),
+                Err(error) => LinkError::Unreachable { address, reason: error.to_string() },
+                Ok(Err(message)) if message.starts_with("ERR unknown command") => LinkError::NotKvorum(address),
+                Ok(Err(message)) => match message.split_once(' ') {
+                    Some(("NOAUTH" | "WRONGPASS" | "NOPERM", _)) => LinkError::Login { address, message },
+                    Some(("ERR", text)) => LinkError::Refused { address, message: text.to_owned() },
+                    _ => LinkError::Refused { address, message },
+                },
+            })
+        })
+    }
+}
+
+impl TcpLine {
+    /// The inner error is an error reply.
+    async fn exchange(&mut self, request: &[u8]) -> io::Result<Result<Vec<u8>, String>> {
+        if self.stream.is_none() {
+            let mut stream = BufReader::new(in_time(CONNECT_WAIT_MAX, Box::pin(self.connect())).await?);
+            let Login { user, password, .. } = &self.login;
+            let words = ["AUTH", user.as_deref().unwrap_or("default"), password.as_deref().unwrap_or("")];
+            if (user.is_some() || password.is_some())
+                && let refusal @ Err(_) = send(&mut stream, &words.map(str::as_bytes)).await?
+            {
+                return Ok(refusal);
+            }
+            self.stream = Some(stream);
+        }
+        send(self.stream.as_mut().expect("it was just connected"), &[b"STANDBY", b"CALL", request]).await
+    }
+
+    /// TLS uses this node's authorities and client certificate, as their files are now.
+    async fn connect(&self) -> io::Result<Stream> {
+        let (config, Address { host, port }) = (self.config.clone(), &self.address);
+        let read_files = move || {
+            Connector::new(
+                config.tls_authorities().next(),
+                IdentityFiles::of_client(&config).as_ref(),
+                config.tls_verify_host,
+            )
+        };
+        let connector = if self.login.has_tls {
+            blocking(read_files).await?.map_err(io::Error::other)?
+        } else {
+            Connector::default()
+        };
+        let socket = TcpStream::connect((host.as_str(), *port)).await?;
+        socket.set_nodelay(true)?;
+        connector.secure_without_blocking(host, socket).await
+    }
+}
+
+async fn send(stream: &mut BufReader<Stream>, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
+    let (mut command, mut line) = (Vec::new(), Vec::new());
+    encode_command(words, &mut command);
+    let begin = async {
+        stream.write_all(&command).await?;
+        stream.flush().await?;
+        (&mut *stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await
+    };
+    in_time(SILENCE_MAX, Box::pin(begin)).await?;
+    // § The text appears in INFO, where a line break would forge a field.
+    let text =
+        String::from_utf8_lossy(line.get(1..).unwrap_or_default().trim_ascii_end()).replace(char::is_control, " ");
+    let closed = || io::Error::other("the connection was closed");
+    let length = match (line.first().ok_or_else(closed)?, text.parse()) {
+        (b'+', _) => return Ok(Ok(Vec::new())),
+        (b'-', _) => return Ok(Err(text)),
+        (b'$', Ok(length @ 0..=ANSWER_BYTES_MAX)) => length,
+        (_, _) => return Err(io::Error::other("the answer is not that of a Kvorum node")),
+    };
+    let (mut reply, mut filled) = (vec![0; length + 2], 0);
+    while filled < reply.len() {
+        let count = in_time(SILENCE_MAX, Box::pin(stream.read(&mut reply[filled..]))).await?;
+        filled += Some(count).filter(|count| *count > 0).ok_or_else(closed)?;
+    }
+    reply.truncate(length);
+    Ok(Ok(reply))
+}
+
+async fn in_time<T>(wait_max: Duration, work: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(wait_max, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}

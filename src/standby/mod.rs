@@ -1,0 +1,40 @@
+//! A standby: a cluster that follows another Kvorum cluster, its *source*, and can take its place.
+//!
+//! The standby reads the source's own log entries. Their ops are deterministic, their indexes survive failovers, and
+//! the log is already a backlog on disk. The leader of each of the standby's groups holds a *link*, which polls all of
+//! the source's groups for the ops on its own slots. So the standby's groups never wait for each other, and the source
+//! remembers nothing about them.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `supervisor` | the node's task: has led groups log their role, and runs their links and the errands |
+//! | `link` | one group's loop: poll, plan, log |
+//! | `planner`, `freshness` | which of the source's ops count, and how far behind the group is. Pure |
+//! | `copying` | replacing slots by a copy |
+//! | `writer` | logging a batch when there is room |
+//! | `errands` | on the meta leader: copying definitions, and the steps of a promotion |
+//! | `orders` | what an operator asks for |
+//! | `source`, `line` | calls to the other cluster, and their connection |
+//!
+//! `cluster/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and
+//! `replication/supply/` the source's side.
+
+mod copying;
+mod errands;
+mod error;
+mod freshness;
+mod line;
+mod link;
+mod orders;
+mod planner;
+mod source;
+mod supervisor;
+mod writer;
+
+#[cfg(test)]
+pub(crate) use error::LinkError;
+pub(crate) use error::OrderError;
+#[cfg(test)]
+pub(crate) use line::{Dial, Line};
+pub(crate) use line::{dial_by_tcp, parse_login};
+pub(crate) use source::{Site, introduce};

@@ -1,0 +1,137 @@
+//! What an operator asks of a pair. Each order changes only the meta group's record, and is safe to repeat.
+
+use super::error::OrderError;
+use super::source::{Site, introduce};
+use crate::cluster::{Counterpart, Errand, LinkState, Login, Pairing, Promotion, Role, StandbyStatus, Task, Topology};
+use crate::config::SOURCE_ADDRESS_COUNT_MAX;
+
+/// A promotion begins only below this lag, since the source refuses writes until the standby has caught up.
+const LAG_MS_MAX: u64 = 5000;
+
+impl Site {
+    /// Makes a new cluster a standby. § It does nothing once the cluster has been in a pair, so a flag that is left in
+    /// place cannot undo a promotion.
+    pub async fn begin_once(&self, login: Login) -> Result<(), OrderError> {
+        let topology = self.topology();
+        if topology.pairing().version > 0 {
+            return Ok(());
+        }
+        let source = self.meet(&topology, login).await?;
+        if self.replication.replicas.groups().iter().any(|group| !group.is_following() && !group.state().is_vacant()) {
+            return Err(OrderError::NotEmpty);
+        }
+        self.record(&topology, &|next| next.copy(&source)).await
+    }
+
+    /// Replaces this cluster's data by a copy of another's, and follows it.
+    pub async fn follow_anew(&self, login: Login) -> Result<(), OrderError> {
+        let topology = self.topology();
+        if topology.pairing().source().is_some() && topology.pairing().errand.is_some() {
+            return Err(OrderError::Promoting);
+        } else if topology.is_primary() && self.replication.settings.follow_status().await.is_some() {
+            return Err(OrderError::Migrating);
+        }
+        let source = self.meet(&topology, login).await?;
+        self.record(&topology, &|next| next.copy(&source)).await
+    }
+
+    /// Gives a standby other addresses or another login for its source.
+    pub async fn change_login(&self, login: Login) -> Result<(), OrderError> {
+        let topology = self.topology();
+        let lineage = topology.pairing().source().ok_or(OrderError::NoStandby)?.lineage;
+        introduce(&self.dial, &login, Some(lineage)).await?;
+        self.record(&topology, &|next| next.role = Role::Standby(Counterpart { login: login.clone(), lineage })).await
+    }
+
+    /// Stops keeping log for a standby, until one asks again.
+    pub async fn forget_standby(&self) -> Result<(), OrderError> {
+        let topology = self.topology();
+        if !topology.is_primary() || topology.pairing().version == 0 {
+            return Ok(());
+        }
+        self.record(&topology, &|next| (next.has_standby, next.errand) = (false, None)).await
+    }
+
+    /// This cluster's nodes, with the user and password that it uses at its source. `None` unless it is a standby.
+    pub fn usual_way_back(&self) -> Option<Login> {
+        let topology = self.topology();
+        let addresses = topology.nodes().values().map(|info| info.address()).take(SOURCE_ADDRESS_COUNT_MAX).collect();
+        Some(Login {
+            addresses,
+            has_tls: self.replication.peers.tls().is_on(),
+            ..topology.pairing().source()?.login.clone()
+        })
+    }
+
+    /// Begins a planned promotion, after which the source follows this cluster by the login `back`.
+    pub async fn promote(&self, back: Option<Login>) -> Result<(), OrderError> {
+        let topology = self.topology();
+        let pairing = topology.pairing();
+        let (Some(source), None, Some(back)) = (pairing.source(), pairing.open_promotion(), back) else {
+            return self.confirm_promoted(&topology).await;
+        };
+        let StandbyStatus { state, lag_ms, trouble, .. } = self.whole_link().await?;
+        if state != LinkState::Connected || lag_ms > LAG_MS_MAX {
+            return Err(OrderError::Behind(trouble.unwrap_or_else(|| format!("it is {lag_ms} ms behind"))));
+        }
+        let promotion = Promotion { of: topology.cluster_id(), number: pairing.version };
+        let errand = Errand { at: source.clone(), promotion, task: Task::Seal(back) };
+        self.record(&topology, &|next| next.errand = Some(errand.clone())).await
+    }
+
+    /// Takes writes without asking the other cluster, which the operator knows to be lost.
+    pub async fn promote_by_force(&self) -> Result<(), OrderError> {
+        let topology = self.topology();
+        let raise = match topology.pairing().role {
+            Role::Primary => return self.confirm_promoted(&topology).await,
+            // The lost standby may have begun the next era.
+            Role::Sealed(_) => 2,
+            Role::Standby(_) => self.whole_link().await.map(|_| 1)?,
+        };
+        self.record(&topology, &|next| next.promote(next.era.saturating_add(raise))).await
+    }
+
+    pub async fn cancel_promotion(&self) -> Result<(), OrderError> {
+        let topology = self.topology();
+        topology.pairing().source().ok_or(OrderError::NoStandby)?;
+        Ok(self.cancel(topology.pairing()).await?)
+    }
+
+    /// Succeeds if a promotion is under way or done.
+    async fn confirm_promoted(&self, topology: &Topology) -> Result<(), OrderError> {
+        let pairing = topology.pairing();
+        match pairing.role {
+            Role::Primary if pairing.era == 0 => Err(OrderError::NoStandby),
+            Role::Sealed(_) => Err(OrderError::Sealed),
+            Role::Standby(_) if pairing.open_promotion().is_none() => Err(OrderError::NoWayBack),
+            Role::Primary | Role::Standby(_) => self.record(topology, &|_| ()).await,
+        }
+    }
+
+    /// § Fails unless every group is known to have whole slots, and is not about to replace them.
+    async fn whole_link(&self) -> Result<StandbyStatus, OrderError> {
+        let status = self.replication.settings.pair_status().await.filter(|status| status.is_settled);
+        let link = status.and_then(|status| status.link).ok_or(OrderError::Unsettled)?;
+        if link.is_whole && link.state != LinkState::Sync { Ok(link) } else { Err(OrderError::Copying) }
+    }
+
+    /// § The two must share the hash secret, on which the order of a large set, and so SPOP, depends.
+    async fn meet(&self, topology: &Topology, login: Login) -> Result<Counterpart, OrderError> {
+        let (answer, own) = (introduce(&self.dial, &login, None).await?, topology.lineage());
+        if answer.lineage.cluster == own.cluster {
+            Err(OrderError::Itself)
+        } else if answer.hash_secret != Some(topology.hash_secret()) {
+            Err(OrderError::Unrelated)
+        } else if answer.lineage.era < own.era {
+            Err(OrderError::LowerEra { own: own.era, theirs: answer.lineage.era })
+        } else if answer.groups.len() == 1 && topology.groups().len() > 1 {
+            Err(OrderError::SeveralGroups)
+        } else {
+            Ok(Counterpart { login, lineage: answer.lineage })
+        }
+    }
+
+    async fn record(&self, known: &Topology, change: &(dyn Fn(&mut Pairing) + Sync)) -> Result<(), OrderError> {
+        Ok(self.replication.settings.change_pairing(known.pairing(), change).await?)
+    }
+}

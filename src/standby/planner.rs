@@ -1,0 +1,206 @@
+//! Turns extracts of the source's logs into batches for one group of the standby. Pure.
+//!
+//! § It replays the slot table of each of the source's groups, and drops the ops that did nothing there: those on a
+//! frozen slot, a flush during a move, and all ops under a seal. An entry of the source is never divided between
+//! batches, so readers see all of a transaction or none of it.
+
+use super::error::LinkError;
+use crate::cluster::GroupId;
+use crate::command::Outline;
+use crate::command::op::{EntryFacts, OpCode};
+use crate::group::{ExtractedEntry, FollowOp, MoveOp, PairChange, PairState, StandbyOps, StreamStep, flushed_slots};
+use crate::slot::{KeySlot, Slot, SlotSet};
+
+const ONE_GROUP: &str = "the source has one group, whose commands may span all slots, and this standby has several; give \
+                         the source more groups and run `kvorum cluster follow --discard`, or found a standby with --groups 1";
+
+/// § One entry of the standby, so that the ops and the cursor behind them are applied together or not at all.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub ops: StandbyOps,
+    pub changes: Vec<PairChange>,
+}
+
+pub(super) struct Planner {
+    /// As it will be when all batches are applied.
+    pub state: PairState,
+    pub own: SlotSet,
+    /// The standby's feature level.
+    pub level: u16,
+    pub batch_bytes_max: usize,
+    full: Vec<Batch>,
+    open: Batch,
+}
+
+/// The source's `group` takes `slot` over in the entry `index`, and the giver's log has not got that far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Wait {
+    pub group: GroupId,
+    index: u64,
+    pub slot: Slot,
+}
+
+impl Planner {
+    pub fn new(state: PairState) -> Self {
+        Self { own: state.own_slots(), state, level: 0, batch_bytes_max: 0, full: Vec::new(), open: Batch::default() }
+    }
+
+    pub fn change(&mut self, change: PairChange) {
+        self.state.apply(&change);
+        let may_unite = matches!(change, PairChange::Open(_) | PairChange::Move { step: MoveOp::Settle { .. }, .. });
+        let advanced =
+            |change: &PairChange| if let PairChange::Advance { group, .. } = change { Some(*group) } else { None };
+        self.open.changes.pop_if(|last| advanced(last).is_some() && advanced(last) == advanced(&change));
+        self.open.changes.push(change);
+        // § One group can run commands and compaction rules across slots, which several groups cannot repeat.
+        let is_united = || self.state.tracks.iter().any(|(_, track)| Slot::all().all(|slot| track.table.owns(slot)));
+        if may_unite && self.own != SlotSet::ALL && is_united() {
+            self.change(PairChange::Halt(ONE_GROUP.to_owned()));
+        }
+    }
+
+    /// Whether there is more to log than that time has passed.
+    pub fn has_news(&self) -> bool {
+        let is_news = |change: &PairChange| !matches!(change, PairChange::Advance { .. });
+        !self.full.is_empty() || !self.open.ops.bytes.is_empty() || self.open.changes.iter().any(is_news)
+    }
+
+    pub fn take_batches(&mut self) -> Vec<Batch> {
+        self.close_batch();
+        std::mem::take(&mut self.full)
+    }
+
+    /// Takes entries off the extracts until all are empty or wait. The oldest entry goes first, so that a cache's
+    /// evictions keep pace with the writes of its other groups.
+    pub fn plan(&mut self, extracts: &[(GroupId, Vec<u8>)]) -> Result<Vec<Wait>, LinkError> {
+        let mut queues = Vec::new();
+        for (group, bytes) in extracts {
+            let mut rest = &bytes[..];
+            queues.extend(next_of(&mut rest)?.map(|entry| (*group, entry, rest, None)));
+        }
+        while self.is_following() {
+            let ready = queues.iter_mut().enumerate().filter(|(_, (.., wait))| wait.is_none());
+            let Some((at, (group, entry, rest, wait))) = ready.min_by_key(|(_, (_, entry, ..))| entry.facts.stamp)
+            else {
+                return Ok(queues.into_iter().filter_map(|(.., wait)| wait).collect());
+            };
+            let mut steps =
+                entry.ops().filter_map(|(_, op, _)| Some((op.header.key_slot.slot(), step_of(op)?))).peekable();
+            let has_steps = steps.peek().is_some();
+            if let Some((slot, _)) = steps.find(|(slot, step)| self.state.is_early(*group, *slot, *step)) {
+                *wait = Some(Wait { group: *group, index: entry.place.index, slot });
+                continue;
+            }
+            self.add_entry(*group, *entry)?;
+            match next_of(rest)? {
+                Some(next) => *entry = next,
+                None => drop(queues.remove(at)),
+            }
+            queues.iter_mut().filter(|_| has_steps).for_each(|(.., wait)| *wait = None);
+        }
+        Ok(Vec::new())
+    }
+
+    fn is_following(&self) -> bool {
+        self.state.halt.is_none() && !self.state.tracks.is_empty()
+    }
+
+    fn close_batch(&mut self) {
+        if !self.open.changes.is_empty() {
+            self.full.push(std::mem::take(&mut self.open));
+        }
+    }
+
+    fn add_entry(&mut self, group: GroupId, entry: ExtractedEntry<'_>) -> Result<(), LinkError> {
+        if entry.facts.level > self.level {
+            return Err(LinkError::Level(entry.facts.level));
+        } else if entry.place.index <= self.state.track(group).place.index {
+            return Err(LinkError::Damaged);
+        } else if !self.open.ops.bytes.is_empty() && self.open.ops.bytes.len() + entry.op_bytes() > self.batch_bytes_max
+        {
+            self.close_batch();
+        }
+        self.change(PairChange::Advance { group, place: entry.place, stamp: entry.facts.stamp });
+        self.open.ops.has_transaction |= entry.is_isolated && entry.op_bytes() > 0;
+        let start = self.open.ops.bytes.len();
+        for (number, op, encoded) in entry.ops() {
+            let (track, code, position) = (self.state.track(group), op.header.code, (entry.place.index, number));
+            let (facts, slot) = (EntryFacts { stamp: track.stamp, ..entry.facts }, op.header.key_slot.slot());
+            let counts = match code {
+                _ if code.is_group_wide() => self.add_group_wide(group, op, position).map(|()| false),
+                _ if !op.is_known() => None,
+                _ if track.seal.is_some() => Some(false),
+                _ if op.header.is_joint => Some(self.takes_joint(group, op, position)),
+                _ => Some(track.table.owns(slot) && self.state.takes(slot, group, position)),
+            };
+            if counts.ok_or(LinkError::Damaged)? {
+                self.open.ops.push_replayed(facts, number, code, encoded);
+            } else if !self.is_following() {
+                self.open.ops.bytes.truncate(start);
+                self.close_batch();
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// § An op over several slots needs all of them as they were at the source.
+    fn takes_joint(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32)) -> bool {
+        let slots: Vec<_> = if op.concerns_all_keys() {
+            Slot::all().collect()
+        } else {
+            op.named_key_slots().map(KeySlot::slot).collect()
+        };
+        let count = slots.iter().filter(|slot| self.state.takes(**slot, group, position)).count();
+        if count == 0 || !slots.iter().all(|slot| self.state.track(group).table.owns(*slot)) {
+            return false;
+        } else if count < slots.len() {
+            self.change(PairChange::LoseAll);
+        }
+        count == slots.len()
+    }
+
+    /// `None` if the op is damaged.
+    fn add_group_wide(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32)) -> Option<()> {
+        match op.header.code {
+            OpCode::MOVE => {
+                self.change(PairChange::Move { group, slot: op.header.key_slot.slot(), step: step_of(op)? })
+            }
+            // A track begins after the founding, unless its group is new and has no slots.
+            OpCode::FOUND => (),
+            OpCode::FOLLOW => match postcard::from_bytes(op.words().next()?).ok()? {
+                FollowOp::Pair(changes) => self.change(match changes[..] {
+                    [PairChange::Turn { mode, .. }] if !mode.is_standby() => {
+                        PairChange::Seal { group, seal: mode.seal() }
+                    }
+                    _ => PairChange::LoseAll,
+                }),
+                FollowOp::End | FollowOp::Stream(StreamStep::End { .. }) => (),
+                // § The ops of a group that follows a Redis have another meaning.
+                FollowOp::Start(_)
+                | FollowOp::Load
+                | FollowOp::Advance(_)
+                | FollowOp::Stop(_)
+                | FollowOp::Stream(_) => {
+                    self.change(PairChange::LoseAll);
+                }
+            },
+            _ => {
+                let (slots, database) = flushed_slots(op, &self.state.track(group).table)?;
+                let slots: SlotSet = slots.iter().filter(|slot| self.state.takes(*slot, group, position)).collect();
+                if !slots.is_empty() {
+                    self.open.ops.push_flush(slots, database);
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+fn next_of<'a>(extract: &mut &'a [u8]) -> Result<Option<ExtractedEntry<'a>>, LinkError> {
+    (!extract.is_empty()).then(|| ExtractedEntry::take(extract).ok_or(LinkError::Damaged)).transpose()
+}
+
+fn step_of(op: Outline<'_>) -> Option<MoveOp> {
+    (op.header.code == OpCode::MOVE).then(|| postcard::from_bytes(op.words().next()?).ok())?
+}

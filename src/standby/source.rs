@@ -1,0 +1,130 @@
+//! Calls to the other cluster of a pair, at whichever of its addresses answers.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::error::LinkError;
+use super::line::{Dial, Line};
+use crate::cluster::{Counterpart, GroupId, Lineage, Login};
+use crate::config::Config;
+use crate::raft::known_level;
+use crate::replication::{Answer, Call, LinkNote, Piece, Replication, Request, Rest};
+
+/// What the standby's code needs of its node.
+#[derive(Clone)]
+pub(crate) struct Site {
+    pub(super) replication: Arc<Replication>,
+    pub(super) dial: Dial,
+    /// Where copies are spooled.
+    pub(super) directory: PathBuf,
+    pub(super) free_bytes_min: u64,
+}
+
+pub(super) struct Source {
+    site: Site,
+    pub counterpart: Counterpart,
+    /// Calls end when the cluster takes another role.
+    generation: u64,
+    caller: Caller,
+}
+
+#[derive(Default)]
+struct Caller {
+    line: Option<Box<dyn Line>>,
+    /// Selects the address.
+    turn: usize,
+}
+
+/// Asks a cluster for its lineage and its hash secret.
+pub(crate) async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) -> Result<Answer, LinkError> {
+    Caller::default().call(dial, login, &Request { level: known_level(), expected, call: Call::Hello }).await
+}
+
+impl Site {
+    pub fn new(replication: Arc<Replication>, config: &Config, dial: Dial) -> Self {
+        Self { replication, dial, directory: config.data_dir.clone(), free_bytes_min: config.disk_free_min.0 }
+    }
+
+    pub(super) fn topology(&self) -> Arc<crate::cluster::Topology> {
+        self.replication.replicas.newest_topology()
+    }
+
+    /// Changes the status of a group's link, and logs a new trouble.
+    pub(super) fn note(&self, group: GroupId, change: &dyn Fn(&mut LinkNote)) {
+        let mut notes = self.replication.settings.link_notes.lock();
+        let note = notes.entry(group).or_default();
+        let before = note.trouble.clone();
+        change(note);
+        if let Some(reason) = note.trouble.as_ref().filter(|_| note.trouble != before) {
+            tracing::warn!(%group, reason, "the standby is held up");
+        }
+    }
+
+    /// Sleeps, unless the meta group's record changes first.
+    pub(super) async fn pause(&self, duration: Duration) {
+        let (mut topologies, version) =
+            (self.replication.replicas.newest_topologies(), self.topology().pairing().version);
+        let changes =
+            async { while topologies.changed().await.is_ok() && self.topology().pairing().version == version {} };
+        let _ = tokio::time::timeout(duration, changes).await;
+    }
+}
+
+impl Source {
+    /// The links of different groups begin at different addresses.
+    pub fn new(site: &Site, counterpart: &Counterpart, generation: u64, group: GroupId) -> Self {
+        let caller = Caller { line: None, turn: group.0 as usize };
+        Self { site: site.clone(), counterpart: counterpart.clone(), generation, caller }
+    }
+
+    /// False once the cluster has another role, or an operator has given another login.
+    pub fn is_current(&self) -> bool {
+        is_current(&self.site, &self.counterpart, self.generation)
+    }
+
+    pub async fn call(&mut self, call: Call) -> Result<Answer, LinkError> {
+        let Self { site, counterpart, generation, caller } = self;
+        let request = Request { level: site.topology().level(), expected: Some(counterpart.lineage), call };
+        let mut topologies = site.replication.replicas.newest_topologies();
+        let ends = async { while is_current(site, counterpart, *generation) && topologies.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = ends => Err(LinkError::Ended),
+            answer = Box::pin(caller.call(&site.dial, &counterpart.login, &request)) => answer,
+        }
+    }
+
+    pub async fn fetch(&mut self, rest: Rest) -> Result<Piece, LinkError> {
+        let bytes_max = self.site.replication.supply.budget_bytes();
+        Ok(self.call(Call::Fetch { rest, bytes_max }).await?.pieces.pop().ok_or(LinkError::Damaged)??)
+    }
+}
+
+fn is_current(site: &Site, counterpart: &Counterpart, generation: u64) -> bool {
+    let topology = site.topology();
+    topology.pairing().generation == generation
+        && topology.pairing().source().is_none_or(|source| source == counterpart)
+}
+
+impl Caller {
+    /// Tries each address once. A refusal says more than a failed connection, so it is preferred as the error.
+    async fn call(&mut self, dial: &Dial, login: &Login, request: &Request) -> Result<Answer, LinkError> {
+        let mut failure = None;
+        // The source may have closed an idle line.
+        for _ in 0..login.addresses.len() + usize::from(self.line.is_some()) {
+            let address = &login.addresses[self.turn % login.addresses.len()];
+            let mut line = self.line.take().unwrap_or_else(|| dial(login, address));
+            match line.call(request.encode()).await {
+                Ok(reply) => {
+                    self.line = Some(line);
+                    return Answer::decode(&reply).ok_or(LinkError::Damaged);
+                }
+                Err(error @ LinkError::Unreachable { .. }) => failure = failure.or(Some(error)),
+                Err(error) => failure = Some(error),
+            }
+            self.turn += 1;
+        }
+        Err(failure.unwrap_or(LinkError::Damaged))
+    }
+}

@@ -1,0 +1,105 @@
+//! Logs a link's batches in its group, one at a time.
+//!
+//! § Each batch names the version of the group's state that it extends, and does nothing at any other. After an unknown
+//! outcome the link begins again from what the group has logged, so no op is applied twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use super::error::LinkError;
+use super::planner::Batch;
+use super::source::Site;
+use crate::command::Outline;
+use crate::command::op::OpCode;
+use crate::group::{FollowFence, FollowOp, Group, PairChange, PairState};
+use crate::planted::{self, Bug};
+use crate::replication::Delay;
+
+/// Doubles with each look, since a look may rehearse the batch.
+const ROOM_PAUSE_MIN: Duration = Duration::from_millis(5);
+const ROOM_PAUSE_MAX: Duration = Duration::from_millis(640);
+/// § A cache exceeds `maxmemory` a little before it evicts, and those evictions come later in its log. So a standby
+/// with the same setting waits only beyond this margin.
+const MAXMEMORY_MARGIN_PART: u64 = 8;
+const MAXMEMORY_MARGIN_BYTES: u64 = 2 << 20;
+
+pub(super) struct Writer {
+    pub site: Site,
+    pub group: Arc<Group>,
+    version: u64,
+    generation: u64,
+}
+
+impl Writer {
+    /// Also returns the state that the first batch will extend.
+    pub async fn begin(site: &Site, group: &Arc<Group>) -> Result<(Self, PairState), LinkError> {
+        group.read_index().await.map_err(|_| LinkError::Ended)?;
+        let (version, state) = {
+            let _turn = group.state().apply_turn.acquire().await;
+            group.read_following(|following| (following.version, (*following.pair).clone()))
+        };
+        Ok((Self { site: site.clone(), group: group.clone(), version, generation: state.generation }, state))
+    }
+
+    pub async fn write_all(&mut self, batches: Vec<Batch>) -> Result<(), LinkError> {
+        for Batch { ops, changes } in batches {
+            let mut bytes = Box::pin(self.await_room(ops.bytes)).await?;
+            if planted::is(Bug::BatchAppliedTwice) && !changes.is_empty() {
+                self.log(bytes.split(), Vec::new(), ops.has_transaction).await?;
+            }
+            self.log(bytes, changes, ops.has_transaction).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn write_change(&mut self, change: PairChange) -> Result<(), LinkError> {
+        self.log(BytesMut::new(), vec![change], false).await
+    }
+
+    async fn log(&mut self, ops: BytesMut, changes: Vec<PairChange>, has_transaction: bool) -> Result<(), LinkError> {
+        let fence = FollowFence::Link { version: self.version, has_transaction };
+        self.version += 1;
+        Box::pin(self.group.submit_following(ops, FollowOp::Pair(changes), fence))
+            .await
+            .then_some(())
+            .ok_or(LinkError::Ended)
+    }
+
+    /// § A standby neither evicts nor refuses, so the source's writes wait in the source's log.
+    async fn await_room(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
+        let (replicas, group, mut pause) = (&self.site.replication.replicas, &self.group, ROOM_PAUSE_MIN);
+        let grows =
+            Outline::all(&ops).any(|op| op.header.code == OpCode::MOVE || crate::command::grows(op.header.code));
+        loop {
+            let memory = replicas.memory();
+            let bytes_max =
+                memory.max_bytes.saturating_add(memory.max_bytes / MAXMEMORY_MARGIN_PART + MAXMEMORY_MARGIN_BYTES);
+            let delay = if group.refuses_writes() || !replicas.space().fits(ops.len() as u64) {
+                Delay::Disk
+            } else if grows
+                && memory.max_bytes > 0
+                && memory.used_bytes + replicas.accounts().moving_bytes() > bytes_max
+            {
+                Delay::Maxmemory
+            } else if group.admits_from_source(&mut ops).await.ok_or(LinkError::Ended)? {
+                break;
+            } else {
+                Delay::Memory
+            };
+            if !group.leads() || self.site.topology().pairing().generation != self.generation {
+                return Err(LinkError::Ended);
+            }
+            self.site.pause(pause).await;
+            pause = ROOM_PAUSE_MAX.min(2 * pause);
+            if pause == ROOM_PAUSE_MAX {
+                self.site.note(group.id(), &|note| note.trouble = Some(delay.to_string()));
+            }
+        }
+        if pause == ROOM_PAUSE_MAX {
+            self.site.note(group.id(), &|note| note.trouble = None);
+        }
+        Ok(ops)
+    }
+}
