@@ -32,6 +32,7 @@ pub struct Forming {
     node: FormingNode,
     file: NodeFile,
     asked: Option<(u64, Answer)>,
+    hash_secret: Option<[u64; 4]>,
 }
 
 /// How a round ended.
@@ -53,7 +54,13 @@ impl Forming {
             Membership::Member { topology, .. } => (NodeId::random(), Way::Lost(topology.cluster_id(), held), None),
         };
         let (info, intent, purpose) = (config.info, config.intent, config.purpose);
-        Self { way, node: FormingNode { node, info, intent, purpose, plan }, file, asked: None }
+        Self {
+            way,
+            node: FormingNode { node, info, intent, purpose, plan },
+            file,
+            asked: None,
+            hash_secret: machine.hash_secret,
+        }
     }
 
     pub fn answer(&self) -> Probe {
@@ -77,7 +84,7 @@ impl Forming {
             };
         }
         let action = match self.way {
-            Way::Empty => self.node.step(probes, draw_seed()),
+            Way::Empty => self.node.step(probes, draw_seed(self.hash_secret)),
             Way::Lost(..) => Action::JoinThrough(self.node.info.address()),
         };
         match action {
@@ -147,6 +154,6 @@ impl Forming {
     }
 }
 
-fn draw_seed() -> PlanSeed {
-    PlanSeed { cluster_id: ClusterId::random(), hash_secret: [random::draw_u64(), 2, 3, 4] }
+fn draw_seed(given: Option<[u64; 4]>) -> PlanSeed {
+    PlanSeed { cluster_id: ClusterId::random(), hash_secret: given.unwrap_or_else(|| [random::draw_u64(), 2, 3, 4]) }
 }

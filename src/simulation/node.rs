@@ -27,7 +27,9 @@ use crate::server::Shared;
 use crate::simulation::bank::ClientKind;
 use crate::simulation::forming::Forming;
 use crate::simulation::network::{Network, SimulatedWire, host_of};
+use crate::simulation::pair::Gateway;
 use crate::simulation::scenario::Scenario;
+use crate::standby::{Dial, Site};
 use crate::task::{self, Spawn};
 
 /// Why a node ends that the others have let go of.
@@ -54,6 +56,9 @@ pub struct Machine {
     pub disk_fails: bool,
     /// Its node is no member of the cluster: not yet, or not any more.
     pub outside: bool,
+    /// A standby is founded with its source's secret.
+    pub hash_secret: Option<[u64; 4]>,
+    pub gateway: Arc<Gateway>,
     /// A process has run as the member that the directory holds.
     has_run: bool,
     is_disk_stalled: Arc<AtomicBool>,
@@ -84,6 +89,8 @@ impl Machine {
             accept_loss: false,
             disk_fails: false,
             outside: index >= scenario.nodes,
+            hash_secret: None,
+            gateway: Arc::default(),
             has_run: false,
             is_disk_stalled: Arc::default(),
             directory: tempfile::tempdir().expect("a directory"),
@@ -128,6 +135,7 @@ impl Machine {
             election_timeout_min_ms: election_ms_max / 2,
             park_ms_max: self.scenario.park_ms_max,
             log_bytes_max: ByteSize(LOG_BYTES_MAX),
+            standby_log_bytes: ByteSize(self.scenario.standby_log_bytes.unwrap_or(0)),
             ..Config::default()
         }
     }
@@ -191,7 +199,9 @@ impl Machine {
         let wire = Arc::new(SimulatedWire { network: self.network.clone(), node: self.index });
         self.network.start(self.index);
         let is_restart = std::mem::replace(&mut self.has_run, true);
-        let place = Place { file, is_restart, log, wire, disk: self.log.disk(), runtime: runtime.handle().clone() };
+        let dial = self.scenario.standby_log_bytes.map(|_| self.gateway.clone().dial());
+        let place =
+            Place { file, is_restart, log, wire, dial, disk: self.log.disk(), runtime: runtime.handle().clone() };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
         task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
@@ -292,13 +302,14 @@ struct Place {
     is_restart: bool,
     log: NodeLog,
     wire: Arc<dyn Wire>,
+    dial: Option<Dial>,
     disk: Arc<dyn Disk>,
     runtime: tokio::runtime::Handle,
 }
 
 /// Returns why the node cannot go on.
 async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
-    let Place { file, is_restart, log, wire, disk, runtime } = place;
+    let Place { file, is_restart, log, wire, dial, disk, runtime } = place;
     let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
     let (failed, mut failures) = mpsc::channel(64);
     let parameters = Arc::new(ConfigTable::new(&config));
@@ -324,6 +335,9 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     tasks.start(rebalance::schedule(replication.clone(), config.node_down_after()));
     if config.storage == Some(Storage::Memory) {
         tasks.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+    }
+    if let Some(dial) = dial {
+        tasks.start(Site::new(replication.clone(), &config, dial).supervise());
     }
     let removed = replication.clone();
     tasks.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));

@@ -24,6 +24,7 @@ use crate::simulation::scripts::{
 use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
+use crate::simulation::standby_scripts::{STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_TAKE_OVER};
 use crate::simulation::total::{check, print};
 use crate::simulation::world::run;
 
@@ -145,6 +146,9 @@ const BUGS: &[Row] = &[
     row(Bug::SearchAwaitsNoCut, SEARCHES, 1, &[DISAGREE]),
     row(Bug::SearchAwaitsNoBackfill, SEARCHES, 1, &[DISAGREE]),
     row(Bug::OwnershipLeavesNoMark, SEARCHES, 1, &[DISAGREE]),
+    row(Bug::BatchAppliedTwice, STANDBY_BATCHES, 1, &["the standby differs: "]),
+    row(Bug::SlotTakenOverEarly, STANDBY_TAKE_OVER, 1, &["the standby differs: "]),
+    row(Bug::SealLiftedEarly, STANDBY_CANCELS, 1, &["both clusters take writes"]),
     // The other bugs of spilling need no cluster; see `spill/tests.rs` and `command/cold_keys.rs`.
     row(Bug::LookupAfterFetch, COLD_READS, 1, &["a read saw the write behind it"]),
 ];

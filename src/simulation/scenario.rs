@@ -34,6 +34,8 @@ pub struct Scenario {
     pub memory_limit: u64,
     /// See `cold_scripts.rs`.
     pub spills: bool,
+    /// `standby-log-bytes`, for a cluster of a pair. Only then do nodes run the standby's task.
+    pub standby_log_bytes: Option<u64>,
     /// From the nodes' first start until all is well.
     pub found: fn(&mut World) -> Result<(), String>,
     /// After it everything works again, and what clients were told is checked.
@@ -80,6 +82,7 @@ impl Scenario {
             eviction: None,
             memory_limit: 0,
             spills: false,
+            standby_log_bytes: None,
             found: World::until_well,
             disturb: faults::drawn,
         }

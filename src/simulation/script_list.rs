@@ -31,9 +31,13 @@ use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::simulation::standby_scripts::{
+    STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
+    STANDBY_TAKE_OVER,
+};
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 75] = [
+pub const SCRIPTS: [Scenario; 82] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -109,4 +113,11 @@ pub const SCRIPTS: [Scenario; 75] = [
     COLD_MEMORY,
     COLD_OUTCOMES,
     COLD_READS,
+    STANDBY_BATCHES,
+    STANDBY_CANCELS,
+    STANDBY_FAULTS,
+    STANDBY_GROUPS,
+    STANDBY_PROMOTIONS,
+    STANDBY_SHORT_LOG,
+    STANDBY_TAKE_OVER,
 ];

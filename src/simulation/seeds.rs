@@ -26,6 +26,10 @@ use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::simulation::standby_scripts::{
+    STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
+    STANDBY_TAKE_OVER,
+};
 use crate::simulation::total::{check, print};
 use crate::simulation::world::run;
 
@@ -196,6 +200,22 @@ fn a_replica_in_memory_that_came_back_under_its_old_id_would_be_noticed() {
     let error = outcome.expect_err("the bug is found");
     // That the script runs out of patience would prove nothing.
     assert!(!error.contains("are not reset"), "{error}");
+}
+
+#[test]
+fn a_standby_ends_with_the_data_of_its_source() {
+    for script in [STANDBY_BATCHES, STANDBY_TAKE_OVER, STANDBY_SHORT_LOG, STANDBY_FAULTS, STANDBY_GROUPS] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
+    print();
+}
+
+#[test]
+fn a_standby_is_promoted_without_a_lost_write_or_two_primaries() {
+    for script in [STANDBY_CANCELS, STANDBY_PROMOTIONS] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
+    print();
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn with_world<T>(
 }
 
 impl World {
-    fn new(number: u64, scenario: Scenario) -> Self {
+    pub fn new(number: u64, scenario: Scenario) -> Self {
         let network = Network::new(number ^ 0x5eed);
         let drift = |index: usize| if index == 0 { -scenario.slow_ms } else { index as i64 % 3 * 4 - 4 };
         let spills = scenario.spills || std::env::var_os("KVORUM_SIMULATION_COLD").is_some();

@@ -85,7 +85,7 @@ impl World {
         Err(format!("at {now_ms} ms: the cluster does not serve, {HEAL_MS_MAX} ms after the last fault: {missing:?}"))
     }
 
-    pub(super) fn replicas_agree(&mut self) -> Result<(), String> {
+    pub fn replicas_agree(&mut self) -> Result<(), String> {
         let until = self.now_ms + HEAL_MS_MAX;
         let replicas = self.scenario.nodes.min(self.scenario.replicas as usize);
         let mut missing = String::from("the replicas of a group are not at one entry");
