@@ -23,7 +23,7 @@ CLUSTER_CHANGES = """addslots addslotsrange bumpepoch cancelslotmigrations delsl
     forget kvorum meet migrateslots migration peer replicate reset saveconfig set-config-epoch setslot""".split()
 # These stop the node, change the cluster, or are only for other nodes. None of them reads keys on a worker.
 NOT_SWEPT = {"shutdown", "sync", "psync", "replconf", "replicaof", "slaveof", "failover", "migrate", "quit"}
-NOT_SWEPT |= {f"cluster|{name}" for name in CLUSTER_CHANGES}
+NOT_SWEPT |= {"standby"} | {f"cluster|{name}" for name in CLUSTER_CHANGES}
 
 READS = {
     "cold": Reads(

@@ -58,6 +58,14 @@ groups:
           summary: "{{ $labels.instance }} refuses writes with {{ $labels.error }}"
           description: For OOM, add memory or choose an eviction policy. For MISCONF, free disk space.
 
+      - alert: KvorumSealed
+        expr: max by (job) (kvorum_sealed) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} is sealed, and refuses writes"
+          description: Finish or cancel `kvorum cluster promote` at its standby. If that is lost, use --force here.
+
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*"} == 0
         for: 1m
@@ -97,6 +105,14 @@ groups:
         annotations:
           summary: "A replica of group {{ $labels.group }} in {{ $labels.job }} is far behind"
           description: Check the disk, processor and network of the replica's node.
+
+      - alert: KvorumStandbyLagging
+        expr: max by (job) (kvorum_standby_lag_seconds) > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is over 30 s behind its source"
+          description: Run `kvorum cluster status` at this standby, which says what its link waits for.
 
       - alert: KvorumFrequentElections
         expr: max by (job, group) (increase(kvorum_leader_changes_total[10m])) > 10

@@ -13,6 +13,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
+use super::standby::{FollowFlags, PromoteFlags, Side};
 use super::{local, moving, reset_groups};
 use crate::admin::cluster_status::cluster_status;
 use crate::bootstrap::power_loss;
@@ -143,6 +144,27 @@ enum ClusterCommand {
     /// With one group, commands, transactions and scripts may use keys of any slots. With more, writes spread over the
     /// nodes. The command shows progress. Interrupting it does not stop the change; set another count for that.
     SetGroups(SetGroupsFlags),
+    /// Make a standby take the writes, and turn its source into its standby.
+    ///
+    /// Send this to the standby. No write is lost, except with --force. Interrupting the command does not stop the
+    /// promotion, and it is safe to run again.
+    Promote {
+        #[command(flatten)]
+        node: NodeFlags,
+        #[command(flatten)]
+        flags: PromoteFlags,
+    },
+    /// Change the addresses or the login by which a standby reaches its source.
+    ///
+    /// With --discard, this also turns an old source into a standby after a forced promotion.
+    Follow {
+        #[command(flatten)]
+        node: NodeFlags,
+        #[command(flatten)]
+        flags: FollowFlags,
+    },
+    /// Stop keeping log for a standby that is gone for good.
+    ForgetStandby(NodeFlags),
     /// Give the slots of groups that have lost their quorum for good to new, empty groups.
     ///
     /// This deletes the keys of those groups, also on the surviving nodes. Without --yes it only lists the groups, and
@@ -316,6 +338,9 @@ impl ClusterCommand {
             | Self::ReplaceNode(ReplaceNodeFlags { node, .. })
             | Self::Rebalance(RebalanceFlags { node, .. })
             | Self::SetGroups(SetGroupsFlags { node, .. })
+            | Self::Promote { node, .. }
+            | Self::Follow { node, .. }
+            | Self::ForgetStandby(node)
             | Self::RecordBackup(node)
             | Self::ResetGroups(ResetGroupsFlags { node, .. })
             | Self::PauseRebalance(node)
@@ -439,6 +464,9 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
         ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: true, groups }) => {
             reset_groups::reset(members(node), &groups)
         }
+        ClusterCommand::Promote { node, flags } => Side::at(node.node, access)?.promote(&flags),
+        ClusterCommand::Follow { node, flags } => Side::at(node.node, access)?.follow(&flags),
+        ClusterCommand::ForgetStandby(node) => Side::at(node.node, access)?.forget_standby(),
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }

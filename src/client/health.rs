@@ -14,7 +14,7 @@ pub fn check_health(address: &HostPort, access: &Access, timeout: Duration) -> R
     check_slots(&mut client)?;
     match client.request(&["INFO", "persistence"]) {
         Ok(info) if info.lines().any(|line| line == "loading:1") => {
-            Err("the cluster is loading its data, or waits for the Redis that it follows".to_owned())
+            Err("the cluster is loading its data, or waits for the source that it follows".to_owned())
         }
         // INFO may be renamed, or denied to this user.
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(()),

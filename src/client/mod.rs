@@ -9,4 +9,5 @@ pub use access::{Access, AccessError, AccessFlags};
 pub use connection::{ClientError, Connection, encoded};
 pub use health::check_health;
 pub(crate) use health::check_started;
+pub(crate) use progress::is_confirmed;
 pub use progress::say;

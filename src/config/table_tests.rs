@@ -46,7 +46,8 @@ fn every_file_key_is_a_setting() {
 fn every_setting_of_the_file_can_be_asked_for_by_its_name() {
     let table = table();
     for name in crate::config::load::setting_names() {
-        one(&table, &name);
+        // That URL holds another cluster's password.
+        assert_eq!(get(&table, &name).len(), usize::from(name != "standby-of"), "{name}");
     }
 }
 

@@ -67,6 +67,8 @@ pub(super) const FOLLOWING: &str = "kvorum_following";
 pub(super) const FOLLOW_LINK_UP: &str = "kvorum_follow_link_up";
 pub(super) const FOLLOW_STOPPED: &str = "kvorum_follow_stopped";
 pub(super) const FOLLOW_LAG_BYTES: &str = "kvorum_follow_lag_bytes";
+pub(super) const STANDBY_LAG: &str = "kvorum_standby_lag_seconds";
+pub(super) const SEALED: &str = "kvorum_sealed";
 pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
 pub(super) const HISTORY: &str = "kvorum_history_seconds";
 pub(super) const LAST_BACKUP: &str = "kvorum_last_backup_timestamp_seconds";
@@ -196,10 +198,12 @@ static METRICS: &[(&str, Described, &str)] = &[
     (MEMORY_FULL, Gauge, "1 while data that cannot be evicted fills maxmemory or the capacity."),
     (MEMORY_NEARLY_FULL, Gauge, "1 while data that cannot be evicted takes 90% of maxmemory or of the capacity."),
     (SEARCH_SUSPENDED, Gauge, "1 while a search index on this node is suspended for lack of memory."),
-    (FOLLOWING, Gauge, "1 while the cluster follows a Redis and refuses writes."),
-    (FOLLOW_LINK_UP, Gauge, "1 on the node whose link to that Redis is up and has loaded the snapshot."),
-    (FOLLOW_STOPPED, Gauge, "1 if that link has stopped at something that Kvorum cannot apply."),
-    (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from that Redis and not yet committed."),
+    (FOLLOWING, Gauge, "1 while the cluster follows a Redis or is a standby, and refuses writes."),
+    (FOLLOW_LINK_UP, Gauge, "1 if this node's links to the source are up and have loaded its snapshot."),
+    (FOLLOW_STOPPED, Gauge, "1 if a link to the source has stopped at something that Kvorum cannot apply."),
+    (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from a followed Redis and not yet committed."),
+    (STANDBY_LAG, Gauge, "On a standby, how far the groups that this node leads are behind the source; else 0."),
+    (SEALED, Gauge, "1 while the cluster refuses writes because its standby is being promoted."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
     (HISTORY, Gauge, "How far back this node's history reaches; 0 if it keeps none."),
     (LAST_BACKUP, Gauge, "Unix time at which a backup of the cluster was last verified and stored; 0 if never."),

@@ -67,6 +67,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     let mut report = json!(status);
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
+    report["pair_summary"] = json!(status.pair.as_ref().map(super::status_table::pair_text));
     report["search"] = json!(shared.search_figures());
     shared.spill_figures().named().for_each(|(name, value)| report["spill"][name] = json!(value));
     for (name, bytes) in shared.memory_figures().named() {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use comfy_table::{Table, presets};
 
 use crate::cluster::{
-    ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
+    ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, PairStatus,
+    PromotionStep, ReplicaStatus, RoleName,
 };
 use crate::collections::{CollectTree, SortedMap};
 use crate::config::{Storage, TimeSpan};
@@ -23,6 +24,7 @@ pub fn table(status: &ClusterStatus) -> String {
     let cluster = if status.cluster_id.is_empty() { "not formed yet" } else { status.cluster_id.as_str() };
     line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict.headline()));
     verdict.advice().for_each(|advice| line(format_args!("{advice}")));
+    status.pair.iter().for_each(|pair| line(format_args!("{}", pair_text(pair))));
     status.following.iter().for_each(|following| line(format_args!("{following}")));
     status.streams.iter().filter(|_| status.streams.len() > 1).for_each(|stream| line(format_args!("  {stream}")));
     line(format_args!(""));
@@ -68,6 +70,27 @@ pub fn table(status: &ClusterStatus) -> String {
         line(format_args!("{held}"));
     }
     text
+}
+
+/// The cluster's part in a pair, in words that can follow "this cluster is".
+pub(crate) fn pair_text(pair: &PairStatus) -> String {
+    let (era, link) = (pair.era, pair.link.as_ref());
+    let role = match link {
+        Some(link) => {
+            format!("a standby of {} in era {era}: {}, lag {} ms", link.source, link.state.name(), link.lag_ms)
+        }
+        None if pair.role == RoleName::Sealed => format!("sealed in era {era}, for the promotion of its standby"),
+        None if pair.has_standby => format!("a primary in era {era}, with a standby"),
+        None => format!("a primary in era {era}"),
+    };
+    let step = pair.promotion.map(|step| match step {
+        PromotionStep::Sealing => "its promotion waits for the source's last writes",
+        PromotionStep::Cancelling => "the source has yet to hear that the promotion is cancelled",
+        PromotionStep::TurningSource => "the old source has yet to hear of the promotion",
+    });
+    let unsettled = (!pair.is_settled).then_some("not every group has confirmed that role");
+    let trouble = link.and_then(|link| link.trouble.as_deref()).or(pair.trouble.as_deref()).or(unsettled);
+    [Some(role.as_str()), step, trouble].into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 fn node_table(status: &ClusterStatus) -> String {

@@ -5,11 +5,16 @@
 
 use serde::Serialize;
 
-use crate::cluster::{ClusterStatus, Fullness, GroupStatus, NodeCondition, NodeState, ReplicaStatus, SPLIT_ADVICE};
+use crate::cluster::{
+    ClusterStatus, Fullness, GroupStatus, LinkState, NodeCondition, NodeState, PairStatus, ReplicaStatus, RoleName,
+    SPLIT_ADVICE,
+};
 use crate::slot::SLOT_COUNT;
 
 /// As in the alert `KvorumReplicaLagging`.
 const LAG_ENTRIES_MAX: u64 = 10_000;
+/// As in the alert `KvorumStandbyLagging`.
+const STANDBY_LAG_MS_MAX: u64 = 30_000;
 const MEMORY_ADVICE: &str = "Raise maxmemory or the memory limit, delete keys, or choose an eviction policy.";
 
 #[derive(Debug, Serialize)]
@@ -53,6 +58,7 @@ impl Verdict {
         let mut troubles = critical_troubles(status);
         let critical = troubles.first().map(|_| Severity::Critical);
         troubles.extend(node_warnings(status).into_iter().chain(group_warnings(status)));
+        troubles.extend(status.pair.as_ref().and_then(pair_warning));
         let led = status.groups.iter().filter(|group| group.leader.is_some());
         let unserved_count = SLOT_COUNT.saturating_sub(led.map(|group| group.slot_count as usize).sum());
         let (state, summary) = if status.conditions.iter().any(|own| own.split_from.is_some()) {
@@ -153,6 +159,11 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
         ),
         Trouble::of_groups(status, "group(s) WITHOUT QUORUM", "has no quorum", &lacks_quorum),
         Trouble::of_groups(status, "group(s) WITHOUT LEADER", "has no leader", &|group| group.leader.is_none()),
+        status.pair.as_ref().filter(|pair| pair.role == RoleName::Sealed).map(|_| Trouble {
+            label: "SEALED".to_owned(),
+            text: "the cluster is sealed, and refuses writes".to_owned(),
+            advice: Some("Finish or cancel `kvorum cluster promote` at its standby."),
+        }),
         (slot_count != SLOT_COUNT).then(|| Trouble {
             label: format!("{slot_count} of {SLOT_COUNT} slots assigned"),
             text: "some slots belong to no group".to_owned(),
@@ -235,6 +246,19 @@ fn group_warnings(status: &ClusterStatus) -> Vec<Trouble> {
     troubles.into_iter().flatten().collect()
 }
 
+fn pair_warning(pair: &PairStatus) -> Option<Trouble> {
+    let of_link = pair.link.as_ref().and_then(|link| match link.state {
+        LinkState::Stopped => Some(("standby's LINK STOPPED", "the link to the source has stopped")),
+        LinkState::Connecting => Some(("standby's LINK DOWN", "the link to the source is down")),
+        LinkState::Sync => Some(("standby COPYING", "the standby is copying its source")),
+        LinkState::Connected => {
+            (link.lag_ms > STANDBY_LAG_MS_MAX).then_some(("standby LAGGING", "the standby is far behind"))
+        }
+    });
+    let of_errand = pair.trouble.is_some().then_some(("pair HELD UP", "calls to the other cluster fail"));
+    of_link.or(of_errand).map(|(label, text)| Trouble { label: label.to_owned(), text: text.to_owned(), advice: None })
+}
+
 fn is_away(status: &ClusterStatus, replica: &ReplicaStatus) -> bool {
     status.nodes.iter().any(|node| node.id == replica.node && is_down(node.state))
 }
@@ -247,6 +271,20 @@ fn group_name(id: u32) -> String {
 mod tests {
     use super::Severity::{Critical, Warning};
     use super::*;
+    use crate::cluster::StandbyStatus;
+
+    fn standby(state: LinkState, lag_ms: u64) -> PairStatus {
+        let link = Some(StandbyStatus {
+            source: String::new(),
+            state,
+            lag_ms,
+            is_whole: true,
+            copied_slots: 0,
+            trouble: None,
+        });
+        let role = RoleName::Standby;
+        PairStatus { role, era: 0, has_standby: false, is_settled: true, link, promotion: None, trouble: None }
+    }
 
     fn check(change: fn(&mut ClusterStatus), severity: Option<Severity>, headline: &str) {
         let mut status = crate::web::example();
@@ -272,5 +310,14 @@ mod tests {
         warning(|status| status.groups[1].replicas[2].lag_entries = Some(10_001), "1 group(s) with a REPLICA LAGGING");
         warning(|status| status.groups[1].move_trouble = Some(String::new()), "1 group(s) with a MOVE HELD UP");
         warning(|status| status.groups[1].replicas.truncate(2), "only 2 of 3 replicas");
+        check(|status| status.pair = Some(standby(LinkState::Connected, 100)), None, "all well");
+        warning(|status| status.pair = Some(standby(LinkState::Connected, 30_001)), "standby LAGGING");
+        warning(|status| status.pair = Some(standby(LinkState::Connecting, 0)), "standby's LINK DOWN");
+        critical(
+            |status| {
+                status.pair = Some(PairStatus { role: RoleName::Sealed, link: None, ..standby(LinkState::Sync, 0) })
+            },
+            "SEALED",
+        );
     }
 }

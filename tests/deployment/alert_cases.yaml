@@ -67,6 +67,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'kvorum_sealed{job="kvorum-good"}', values: 0x89 1}
+      - {series: 'kvorum_sealed{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumSealed",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'up{job="kvorum-good"}', values: 1x90}
       - {series: 'up{job="kvorum-bad"}', values: 0x90}
     promql_expr_test:
@@ -109,6 +118,15 @@ tests:
       - {series: 'kvorum_replication_lag_entries{job="kvorum-bad",group="1"}', values: 20000x90}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="KvorumReplicaLagging",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_standby_lag_seconds{job="kvorum-good"}', values: 0.2x90}
+      - {series: 'kvorum_standby_lag_seconds{job="kvorum-bad"}', values: 0+60x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumStandbyLagging",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
 

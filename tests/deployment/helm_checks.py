@@ -106,6 +106,12 @@ def check_spilling() -> None:
     assert {"name": "spill", "mountPath": env["KVORUM_SPILL_DIR"]} in container["volumeMounts"]
 
 
+def check_standby() -> None:
+    pod = pod_templates(render(MINIMAL | {"standbyOf": {"existingSecret": "east"}}))[0]["spec"]
+    source = {"secretKeyRef": {"name": "east", "key": "url"}}
+    assert {"name": "KVORUM_STANDBY_OF", "valueFrom": source} in pod["containers"][0]["env"]
+
+
 def check_memory(objects: Objects, maxmemory: str | None) -> None:
     (container,) = pod_templates(objects)[0]["spec"]["containers"]
     assert container["resources"]["limits"] == {"memory": "2Gi"}
@@ -146,3 +152,5 @@ def check(network: Network) -> None:
         check_memory(render(MINIMAL | {"memory": {"maxmemory": value}}), str(value))
     check_spilling()
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")
+    check_standby()
+    ok("helm: a standby's source comes from a Secret")

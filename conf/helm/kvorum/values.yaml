@@ -58,11 +58,16 @@ tls:
   existingSecret: ""
 
 # Certificate authorities for rediss:// sources, in place of the image's public ones. With tls.enabled, the nodes' link
-# to a Redis that they follow trusts the ca.crt of tls.existingSecret instead.
+# to a source that they follow trusts the ca.crt of tls.existingSecret instead.
 sourceAuthorities:
   # A ConfigMap, and its key that holds the certificates in PEM format.
   existingConfigMap: ""
   key: ca.crt
+
+# Founds the cluster as a standby of another; see docs/operate/standby.md.
+standbyOf:
+  # A Secret whose key `url` holds the source's address and login.
+  existingSecret: ""
 
 zones:
   # Spreads the pods evenly over at least three zones, and tells each node its zone. More than three nodes need

@@ -19,7 +19,7 @@ use crate::replication::settings::cluster_config::ClusterSettings;
 use crate::slot::KeySlot;
 
 pub(in crate::replication) const AWAITS_SOURCE: &str =
-    "the cluster has not loaded the snapshot of the Redis that it follows";
+    "the cluster has not loaded the snapshot of the source that it follows";
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 

@@ -15,8 +15,9 @@ use crate::protocol::Args;
 const ARG_COUNT_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 /// The parameters whose values nobody is shown.
-const SECRETS: [&[u8]; 8] = [
+const SECRETS: [&[u8]; 9] = [
     b"requirepass",
+    b"standby-of",
     b"sentinel-password",
     b"masterauth",
     b"masteruser",

@@ -1,7 +1,5 @@
 //! The steps of `kvorum migrate`: check, copy, compare, ask, cut over.
 
-use std::io::{self, IsTerminal};
-
 use clap::Args;
 
 use super::checks::{check_cut_over, check_source, is_watched};
@@ -12,7 +10,8 @@ use super::error::MigrateError;
 use super::failure::{Attempt, NOT_CUT_OVER};
 use super::shards_cut_over;
 use super::sides::{Info, REPLY_WAIT_MAX, Sides};
-use crate::client::{Access, AccessFlags, Connection, progress, say};
+use crate::client::{Access, AccessFlags, Connection, is_confirmed, progress, say};
+use crate::cluster::RoleName;
 use crate::config::{HostPort, SourceUrl};
 use crate::replication::FollowError;
 use crate::transfer::check::Existing;
@@ -110,7 +109,7 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
     }
     sides.turn_to_first()?;
     list_differences(sides)?.lines().for_each(say);
-    if !flags.yes && !is_confirmed() {
+    if !flags.yes && !is_confirmed("Cut over now? The source will refuse writes, and the cluster will take them.") {
         let way_back = attempt.way_back(&flags.node);
         return Ok(format!(
             "The cluster goes on following. To cut over, run this command again with --yes.\n{way_back}\n"
@@ -128,6 +127,9 @@ fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut At
 /// Returns whether the cluster has yet to follow the source.
 fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> Result<bool, MigrateError> {
     let status = sides.status()?;
+    if status.pair.as_ref().is_some_and(|pair| pair.role != RoleName::Primary) {
+        return Err(MigrateError::Standby);
+    }
     let is_source = |text: &str| addresses.iter().any(|address| recorded(address).to_string() == text);
     let has_shard = status.streams.iter().any(|stream| is_source(&stream.primary));
     let limits = status.nodes.iter().filter_map(|node| Some(node.memory?.max_bytes)).filter(|bytes| *bytes > 0);
@@ -157,13 +159,4 @@ fn start_following(sides: &mut Sides, login: &Access) -> Result<(), MigrateError
         }
         reply => reply.map(drop),
     }
-}
-
-fn is_confirmed() -> bool {
-    if !io::stdin().is_terminal() {
-        return false;
-    }
-    eprint!("Cut over now? The source will refuse writes, and the cluster will take them. [y/N] ");
-    let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-    matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }

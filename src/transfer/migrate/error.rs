@@ -25,6 +25,8 @@ pub enum MigrateError {
          min-replicas-to-write back on each of them first"
     )]
     RetiredShards,
+    #[error("this cluster is a standby or is sealed; migrate into a cluster that takes writes")]
+    Standby,
     #[error("a migration takes all databases; leave the number out of the address")]
     OneDatabase,
     #[error("the source's INFO has no {0}; copy it with `kvorum import` instead")]

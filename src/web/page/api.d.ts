@@ -12,6 +12,7 @@ export interface Cluster {
   groups: Group[];
   moves: Move[];
   zone_warnings: string[];
+  pair_summary: string | null;
   search: Search;
   memory: Record<`${string}_bytes`, number>;
   spill: Record<string, number>;

@@ -62,6 +62,7 @@ function facts(cluster) {
   const moveCount = activeMoves(cluster).length;
   if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} moving`);
   if (cluster.nodes.length === 1) parts.push('no other node has a copy');
+  if (cluster.pair_summary) parts.push(cluster.pair_summary);
   if (cluster.paused) parts.push('rebalancing is paused');
   return [...parts, ...cluster.zone_warnings].join(' · ');
 }

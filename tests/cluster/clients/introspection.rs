@@ -20,6 +20,7 @@ fn questions_about_modules_roles_and_versions_get_true_answers() {
         ("LOLWUT VERSION x", "ERR value is not an integer"),
         ("REPLICAOF no one", "OK"),
         ("SLAVEOF 127.0.0.1 0", "ERR this cluster has keys"),
+        ("STANDBY PROMOTE", "ERR this cluster is not a standby"),
         ("FAILOVER", "send CLUSTER FAILOVER"),
         ("MEMORY STATS", " db.3 "),
         ("CONFIG GET jemalloc-bg-thread", "jemalloc-bg-thread no"),

@@ -91,7 +91,9 @@ fn no_command_reaches_a_forbidden_database() {
         }
     }
     check(client, &[("SELECT 1", "OK")]);
-    for request in ["COPY k k DB 2 DB 0", "FT.SEARCH i *", "SYNC", "MONITOR", "SLOWLOG GET", "REPLICAOF NO ONE"] {
+    for request in
+        ["COPY k k DB 2 DB 0", "FT.SEARCH i *", "SYNC", "MONITOR", "SLOWLOG GET", "REPLICAOF NO ONE", "STANDBY FORGET"]
+    {
         check(client, &[(request, NO_DATABASE)]);
     }
     check_contains(admin, &[("INFO stats", "acl_access_denied_db:")]);

@@ -85,6 +85,10 @@ spec:
             - {name: KVORUM_MAXMEMORY, value: {{ include "kvorum.word" .Values.memory.maxmemory }}}
             {{- end }}
             - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy }}}
+            {{- with (.Values.standbyOf).existingSecret }}
+            - name: KVORUM_STANDBY_OF
+              valueFrom: {secretKeyRef: {name: {{ quote . }}, key: url}}
+            {{- end }}
             {{- with .Values.spill.max }}
             - {name: KVORUM_SPILL_MAX, value: {{ quote . }}}
             {{- end }}

@@ -42,6 +42,10 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
         figures.following = context.shared.replication.settings.follow_status().await;
     }
+    if sections.contains(&Section::Replication) && figures.following.is_some() {
+        let pair = Box::pin(context.shared.replication.settings.pair_status()).await;
+        figures.standby_lag_ms = pair.and_then(|pair| pair.link).map(|link| link.lag_ms);
+    }
     // A node whose own clients do not wait spares itself the question.
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
         let (all, needed) = awaited_keys_elsewhere(context.shared, context.session).await;

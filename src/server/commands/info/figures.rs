@@ -102,6 +102,7 @@ pub struct Figures {
     pub is_plain: bool,
     pub is_loading: bool,
     pub following: Option<FollowStatus>,
+    pub(crate) standby_lag_ms: Option<u64>,
     pub server: ServerFigures,
     pub clients: ClientFigures,
     pub pubsub: SubscriptionFigures,
@@ -257,6 +258,7 @@ impl Figures {
         let parameter = |name| shared.parameters.get(name).into_iter().map(|(_, value)| value).next();
         Self {
             following: shared.replication.settings.follow_status_here(),
+            standby_lag_ms: None,
             is_loading: shared.is_loading.load(Ordering::Acquire),
             search: shared.search_figures(),
             is_plain: !shared.config.cluster_enabled,

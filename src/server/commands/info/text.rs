@@ -357,6 +357,9 @@ fn replication(figures: &Figures, text: &mut Text) {
         Some(following) => source_link(following, text),
         None => text.field("role", "master"),
     }
+    if let Some(lag_ms) = figures.standby_lag_ms {
+        text.field("standby_lag_ms", lag_ms);
+    }
     text.field("connected_slaves", 0);
     text.field("master_failover_state", "no-failover");
     text.field("master_replid", figures.following.as_ref().map_or(&figures.node, |source| &source.replication_id));

@@ -1,0 +1,237 @@
+//! `kvorum cluster promote`, `follow` and `forget-standby`.
+//!
+//! Each order is safe to repeat, and the cluster carries it out by itself (`standby/orders.rs`). § A URL holds a
+//! password, and is never printed.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use crate::client::{Access, ClientError, Connection, is_confirmed, say};
+use crate::clock::{Timestamp, utc};
+use crate::cluster::{ClusterStatus, PairStatus, PromotionStep, RoleName};
+use crate::config::{HostPort, Secret};
+use crate::replication::Failure;
+use crate::standby::OrderError;
+use crate::web::pair_text;
+
+const REPLY_TIME_MAX: Duration = Duration::from_secs(15);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(30);
+const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Longer than the time after which the cluster cancels a promotion.
+const WATCH_TIME_MAX: Duration = Duration::from_secs(60);
+/// A node may not have heard of a promotion for this long, so only a longer absence means that it was cancelled.
+const SPREAD_TIME_MAX: Duration = Duration::from_secs(5);
+/// Allows for the age of a status when it arrives.
+const STATUS_AGE_MS: u64 = 1000;
+
+#[derive(Debug, Args)]
+pub(super) struct PromoteFlags {
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Take writes without asking the other cluster, because it is lost. Its latest writes may be missing.
+    #[arg(long)]
+    force: bool,
+    /// Cancel an unfinished promotion, so that the source takes writes again.
+    #[arg(long, conflicts_with = "force")]
+    cancel: bool,
+    /// How the old source will reach this cluster, in the form of --standby-of [default: this cluster's nodes, with the
+    /// login that it uses at its source].
+    #[arg(long, value_name = "URL", conflicts_with_all = ["force", "cancel"])]
+    url: Option<Secret>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct FollowFlags {
+    /// The source, in the form of --standby-of.
+    #[arg(value_name = "URL")]
+    url: Secret,
+    /// Replace all of this cluster's data by a new copy of the source.
+    #[arg(long)]
+    discard: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// One cluster of a pair.
+pub(super) struct Side<'a> {
+    /// The first is asked, and goes to the end when it fails.
+    addresses: Vec<HostPort>,
+    access: &'a Access,
+    before: ClusterStatus,
+}
+
+impl<'a> Side<'a> {
+    pub fn at(node: HostPort, access: &'a Access) -> Result<Self, String> {
+        let (_, before) = status_at(&node, access).map_err(|error| error.to_string())?;
+        let mut addresses = vec![node];
+        addresses.extend(before.nodes.iter().filter_map(|node| node.address.parse::<HostPort>().ok()));
+        Ok(Self { addresses, access, before })
+    }
+
+    pub fn promote(mut self, flags: &PromoteFlags) -> Result<String, String> {
+        let before = self.before.pair.clone().ok_or_else(|| OrderError::NoStandby.to_string())?;
+        if flags.cancel {
+            self.order(&["STANDBY", "PROMOTE", "CANCEL"])?;
+            self.watch(&mut |pair| pair.promotion.is_none())?;
+            return Ok("No promotion is under way, and this cluster stays a standby.\n".to_owned());
+        }
+        let url = flags.url.as_ref().map(|url| url.0.as_str());
+        // § Otherwise `--url force` would be sent as the keyword.
+        if url.is_some_and(|url| !url.contains("://")) {
+            return Err(OrderError::Url.to_string());
+        }
+        let (is_new, mut warning) = (before.role != RoleName::Primary, String::new());
+        if is_new && flags.force {
+            warning = loss_warning(&self.watch(&mut |pair| pair.is_settled)?);
+            say(warning.trim_end());
+        }
+        // The meta group is listed too.
+        if is_new && self.before.groups.len() == 2 {
+            say("This cluster has one group, so an old source with several groups cannot follow it.");
+        }
+        if is_new && !flags.yes {
+            confirm("Make this cluster take the writes, in place of the other?")?;
+        }
+        let words: Vec<&str> =
+            ["STANDBY", "PROMOTE"].into_iter().chain(flags.force.then_some("FORCE")).chain(url).collect();
+        self.order(&words)?;
+        let (era, mut seen_at) = (before.era + u64::from(is_new), Instant::now());
+        let after = self.watch(&mut |pair| {
+            if pair.era >= era || pair.promotion == Some(PromotionStep::Sealing) || flags.force {
+                seen_at = Instant::now();
+            }
+            let is_done = pair.era >= era && pair.is_settled && (flags.force || pair.promotion.is_none());
+            is_done || seen_at.elapsed() > SPREAD_TIME_MAX
+        })?;
+        if after.role != RoleName::Primary {
+            return Err(format!("the promotion was cancelled; this cluster is {}", pair_text(&after)));
+        }
+        Ok(format!("Promoted: this cluster takes writes, in era {}.\n{warning}", after.era))
+    }
+
+    pub fn follow(mut self, flags: &FollowFlags) -> Result<String, String> {
+        let mut words = vec!["STANDBY", "FOLLOW", flags.url.0.as_str()];
+        if flags.discard {
+            if !flags.yes {
+                confirm("Delete all of this cluster's data, and copy the source's?")?;
+            }
+            words.push("DISCARD");
+        } else if self.before.pair.as_ref().is_none_or(|pair| pair.role != RoleName::Standby) {
+            return Err(format!("{}; --discard makes it one, and deletes its data", OrderError::NoStandby));
+        }
+        self.order(&words)?;
+        Ok("This cluster follows that source; `kvorum cluster status` shows the link.\n".to_owned())
+    }
+
+    pub fn forget_standby(mut self) -> Result<String, String> {
+        self.order(&["STANDBY", "FORGET"])?;
+        Ok("Unless it is sealed, this cluster keeps no log for a standby until one connects.\n".to_owned())
+    }
+
+    /// § Two regions may use the same host names, so a member's address can lead to the other cluster.
+    fn connect(&self) -> Result<(Connection, ClusterStatus), ClientError> {
+        let (connection, status) = status_at(&self.addresses[0], self.access)?;
+        if status.cluster_id != self.before.cluster_id {
+            let source = std::io::Error::other("it is in another cluster");
+            return Err(ClientError::Io { address: self.addresses[0].clone(), source });
+        }
+        Ok((connection, status))
+    }
+
+    fn order(&mut self, words: &[&str]) -> Result<(), String> {
+        let began = Instant::now();
+        loop {
+            let (wait_max, reason) = match self.connect().and_then(|(mut connection, _)| connection.request(words)) {
+                Ok(_) => return Ok(()),
+                Err(ClientError::Refused { message, .. }) => {
+                    let reason = message.strip_prefix("ERR ").unwrap_or(&message);
+                    (retry_time_max(reason), reason.to_owned())
+                }
+                Err(error) => (ELECTION_WAIT_MAX, format!("{error}; the outcome is unknown, so run this again")),
+            };
+            if began.elapsed() >= wait_max {
+                return Err(reason);
+            }
+            self.addresses.rotate_left(1);
+            std::thread::sleep(LOOK_INTERVAL);
+        }
+    }
+
+    fn watch(&mut self, has_ended: &mut dyn FnMut(&PairStatus) -> bool) -> Result<PairStatus, String> {
+        let (began, mut state) = (Instant::now(), "not answering".to_owned());
+        while began.elapsed() < WATCH_TIME_MAX {
+            let pair = self.connect().ok().and_then(|(_, status)| status.pair);
+            // The node may be cut off from the others.
+            if pair.as_ref().is_none_or(|pair| !pair.is_settled) {
+                self.addresses.rotate_left(1);
+            }
+            if let Some(pair) = pair {
+                if has_ended(&pair) {
+                    return Ok(pair);
+                }
+                state = pair_text(&pair);
+            }
+            std::thread::sleep(LOOK_INTERVAL);
+        }
+        Err(format!("after {} s this cluster is {state}. Run this again to keep waiting", WATCH_TIME_MAX.as_secs()))
+    }
+}
+
+fn status_at(node: &HostPort, access: &Access) -> Result<(Connection, ClusterStatus), ClientError> {
+    let mut connection = Connection::open(node, access, REPLY_TIME_MAX)?;
+    let text = connection.request(&["CLUSTER", "KVORUM", "STATUS"])?;
+    Ok((connection, serde_json::from_str(&text).map_err(|_| ClientError::NotKvorum(node.clone()))?))
+}
+
+/// For how long an order is repeated after this refusal. The reply has no code, so its words are compared with those of
+/// the errors, up to the details in parentheses.
+fn retry_time_max(refusal: &str) -> Duration {
+    use OrderError::{Behind, Copying, NoWayBack, Sealed, Unknown, Unsettled};
+    let is = |error: &OrderError| error.to_string().split('(').next() == refusal.split('(').next();
+    let is_away = ["LOADING", "CLUSTERDOWN", "TRYAGAIN"].into_iter().any(|code| refusal.starts_with(code));
+    if is_away || is(&Unsettled) || is(&Unknown(Failure(String::new()))) {
+        ELECTION_WAIT_MAX
+    } else if [Behind(String::new()), Copying, NoWayBack, Sealed].iter().any(is) {
+        CATCH_UP_WAIT_MAX
+    } else {
+        Duration::ZERO
+    }
+}
+
+fn confirm(question: &str) -> Result<(), String> {
+    if is_confirmed(question) { Ok(()) } else { Err("nothing was changed; confirm, or give --yes".to_owned()) }
+}
+
+fn loss_warning(pair: &PairStatus) -> String {
+    let writes = match &pair.link {
+        Some(link) => {
+            let since = Timestamp::wall_now().0.saturating_sub_unsigned(link.lag_ms.saturating_add(STATUS_AGE_MS));
+            format!("The source's writes of the last {} ms, since {},", link.lag_ms, utc(Timestamp(since)))
+        }
+        None => "Writes that the standby has taken since this cluster was sealed".to_owned(),
+    };
+    format!(
+        "{writes} may be missing here.\nNothing fences the old cluster: keep clients away from it, until \
+         `kvorum cluster follow --discard` has made it a standby.\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_refusals_that_can_pass_are_retried() {
+        for (error, expected) in [
+            (OrderError::Unknown(Failure("no leader".to_owned())), ELECTION_WAIT_MAX),
+            (OrderError::Behind("it is 6000 ms behind".to_owned()), CATCH_UP_WAIT_MAX),
+            (OrderError::NoStandby, Duration::ZERO),
+        ] {
+            assert_eq!(retry_time_max(&error.to_string()), expected, "{error}");
+        }
+    }
+}
