@@ -7,3 +7,4 @@ mod commands;
 mod links;
 mod metrics;
 mod pages;
+mod standby;
