@@ -7,6 +7,7 @@ pub mod builds;
 pub mod cgroup;
 pub mod copies;
 pub mod disks;
+pub mod every_type;
 pub mod fixtures;
 pub mod flags;
 pub mod host;

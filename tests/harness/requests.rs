@@ -57,3 +57,9 @@ pub fn receive(connection: &mut Connection) -> String {
 pub fn call(connection: &mut Connection, line: &str) -> Reply {
     connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers")
 }
+
+/// Sends one pipeline. Returns the replies that came before the connection failed.
+pub fn exchange(connection: &mut Connection, requests: &[Vec<u8>]) -> Vec<Reply> {
+    let _ = connection.send_raw(&requests.concat());
+    requests.iter().map_while(|_| connection.receive().ok()).collect()
+}

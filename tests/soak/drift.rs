@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::events::Event;
 use super::load::{Policy, VALUE_BYTES_MAX};
 use super::site::{FILL_BYTES, NODE_COUNT, Site, variable};
-use super::types;
+use crate::harness::every_type;
 use crate::harness::length::ByLength;
 use crate::harness::random::Random;
 
@@ -33,7 +33,7 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
         format!("--storage {} --groups {}", variable("STORAGE", storage.to_owned()), variable("GROUPS", groups));
     let mut site = Site::start(variable("LIMIT_MIB", 160), policy, &flags);
     let mut random = Random::new(site.seed);
-    types::prepare(site.proxy(), &mut random);
+    every_type::prepare(site.proxy(), &mut random);
     site.write(FILL_BYTES, 100);
     site.payload_share();
     site.load.shared.is_mixed.store(true, Relaxed);

@@ -5,15 +5,15 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use super::load::{Policy, VALUE_BYTES_MAX, exchange, is_oom};
+use super::load::{Policy, VALUE_BYTES_MAX, is_oom};
 use super::site::Site;
-use super::types::SCHEMA;
+use crate::harness::every_type::SCHEMA;
 use crate::harness::host::VIOLATION;
 use crate::harness::membership::{group_count, status};
 use crate::harness::moves::place;
 use crate::harness::queries::say;
 use crate::harness::random::Random;
-use crate::harness::requests::connect;
+use crate::harness::requests::{connect, exchange};
 use crate::harness::transfer::kvorum;
 use crate::harness::{Node, Reply, encode};
 

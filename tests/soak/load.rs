@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::types;
+use crate::harness::every_type;
 use crate::harness::host::VIOLATION;
 use crate::harness::random::Random;
-use crate::harness::requests::connect;
+use crate::harness::requests::{connect, exchange};
 use crate::harness::{Connection, LIMIT, Node, Reply, encode, eventually};
 
 pub const KEY_BYTES: usize = 12;
@@ -196,7 +196,7 @@ impl Writer {
                 self.revisit_keys();
                 std::thread::sleep(RETRY_PAUSE);
             } else if self.shared.is_mixed.load(Relaxed) && self.random.below(4) == 0 {
-                let requests = types::requests(self.random.below(types::TEMPLATES.len()), &mut self.random);
+                let requests = every_type::requests(self.random.below(every_type::TEMPLATES.len()), &mut self.random);
                 self.send(&requests);
             } else {
                 self.set_keys(value_bytes);
@@ -320,12 +320,6 @@ impl Key {
     fn value(self, noise: &[u8]) -> &[u8] {
         &noise[self.number % VALUE_BYTES_MAX..][..self.value_bytes]
     }
-}
-
-/// Sends one pipeline. Returns the replies that came before the connection failed.
-pub fn exchange(connection: &mut Connection, requests: &[Vec<u8>]) -> Vec<Reply> {
-    let _ = connection.send_raw(&requests.concat());
-    requests.iter().map_while(|_| connection.receive().ok()).collect()
 }
 
 /// Scripts and transactions put other words before the error.

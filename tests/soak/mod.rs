@@ -18,4 +18,3 @@ mod load;
 mod recorder;
 mod site;
 mod spilling;
-mod types;

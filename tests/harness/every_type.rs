@@ -1,9 +1,8 @@
 //! Small requests of every data type, with indexed documents, searches, scripts and transactions.
 
-use super::load::exchange;
-use crate::harness::random::Random;
-use crate::harness::requests::{connect, say};
-use crate::harness::{Node, Reply, encode};
+use super::random::Random;
+use super::requests::{connect, exchange, say};
+use super::{Node, Reply, encode};
 
 pub const SCHEMA: &str = "ON HASH PREFIX 1 doc: SCHEMA text TEXT tag TAG rank NUMERIC SORTABLE \
                           vector VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
