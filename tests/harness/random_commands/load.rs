@@ -17,6 +17,13 @@ const SHORT_LIVES: [&str; 4] = [
 
 /// Each round has keys of its own, in different slots, so that no later write hides a wrong one.
 pub fn send_round(server: &mut Connection, version: Version, round: usize) {
+    let requests = draw_round(version, round);
+    server.send_raw(&requests.concat()).expect("it reads");
+    requests.iter().for_each(|_| drop(server.receive().expect("it answers")));
+}
+
+/// The encoded requests of [`send_round`].
+pub fn draw_round(version: Version, round: usize) -> Vec<Vec<u8>> {
     let family = &FAMILIES[round % FAMILIES.len()];
     let own = known_templates(family, version).into_iter().map(|(template, _)| template);
     let all: Vec<&str> = own.chain(BACKGROUND.templates.iter().copied()).chain(SHORT_LIVES).collect();
@@ -40,8 +47,7 @@ pub fn send_round(server: &mut Connection, version: Version, round: usize) {
             _ => drawn,
         });
     }
-    server.send_raw(&requests.iter().flat_map(|request| encode(request)).collect::<Vec<_>>()).expect("it reads");
-    requests.iter().for_each(|_| drop(server.receive().expect("it answers")));
+    requests.iter().map(|request| encode(request)).collect()
 }
 
 fn words(words: &[&str]) -> Request {

@@ -1,0 +1,65 @@
+//! Founds a standby, waits for its link, and compares it with its source.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use super::host::VIOLATION;
+use super::membership::status;
+use super::transfer::{Digests, digests_of};
+use super::{Cluster, LIMIT, LONG_WAIT, Node, eventually_with_backoff};
+
+/// The `copied_slots` of a standby that has had only its first copy.
+pub const ONE_COPY: u64 = 1024;
+
+pub fn url_of(addresses: impl IntoIterator<Item = SocketAddr>) -> String {
+    format!("redis://{}", addresses.into_iter().map(|address| address.to_string()).collect::<Vec<_>>().join(","))
+}
+
+/// Returns once the standby has its first copy.
+pub fn start_standby(count: usize, url: &str, flags: &[&str]) -> Cluster {
+    let standby = Cluster::start(count, &[&["--standby-of", url][..], flags].concat());
+    catch_up(&standby.nodes[0]);
+    standby
+}
+
+/// Waits until the standby reports all writes that its source has acknowledged by now. Returns its `copied_slots`.
+pub fn catch_up(standby: &Node) -> u64 {
+    catch_up_by(standby, &|| status(standby))
+}
+
+/// Like [`catch_up`], for a node whose status needs another client.
+pub fn catch_up_by(standby: &Node, read_status: &dyn Fn() -> Value) -> u64 {
+    let (began, mut copied_slots) = (Instant::now(), None);
+    let what = || format!("the standby catches up: {}\n{}", read_status()["pair"], standby.log_tail());
+    eventually_with_backoff(LIMIT, what, || {
+        let (waited_ms, status) = (began.elapsed().as_millis(), read_status());
+        let link = &status["pair"]["link"];
+        copied_slots = link["copied_slots"].as_u64();
+        let is_fresh = link["lag_ms"].as_u64().is_some_and(|lag_ms| u128::from(lag_ms) < waited_ms);
+        is_fresh && link["state"] == "connected" && link["is_whole"] == true
+    });
+    copied_slots.expect("a link counts its copies")
+}
+
+/// Waits until the link's trouble contains `expected`.
+pub fn wait_for_trouble(standby: &Node, expected: &str) {
+    let what = || format!("{expected} in {}\n{}", status(standby)["pair"], standby.log_tail());
+    let is_told = || status(standby)["pair"]["link"]["trouble"].as_str().is_some_and(|text| text.contains(expected));
+    eventually_with_backoff(LONG_WAIT, what, is_told);
+}
+
+/// Compares once, as soon as the standby reports no lag, so no key may be about to expire. Returns `copied_slots`.
+#[track_caller]
+pub fn check_equal(source: &Cluster, standby: &Cluster) -> u64 {
+    let copied_slots = catch_up(&standby.nodes[0]);
+    let keys = differing_keys(&digests_of(source), &digests_of(standby));
+    assert!(keys.is_empty(), "{VIOLATION}the standby differs in {keys:?}");
+    copied_slots
+}
+
+/// The first few. `DEBUG DIGEST` cannot compare two clusters in general, because it depends on each key's group.
+pub fn differing_keys(one: &Digests, other: &Digests) -> Vec<String> {
+    one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).take(20).cloned().collect()
+}
