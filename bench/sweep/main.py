@@ -15,9 +15,10 @@ import threading
 from dataclasses import dataclass
 
 from harness.client import ask, cli, connect, encode, info
-from harness.nodes import MB, Node, cluster, launcher, wait_for
+from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_for
 from harness.options import make_parser
 from harness.programs import find
+from harness.standby import becomes_equal, catch_up, url_of
 
 from sweep.cases import FAMILIES, NOT_SWEPT, Family, Kind
 
@@ -113,12 +114,16 @@ def longest_stretch(node: Node) -> tuple[float, str]:
     return int(stats.get("worker_stretch_max_usec", 0)) / 1e6, stats.get("worker_stretch_command", "")
 
 
-def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cost:
-    """The first node takes the requests and is timed. The peak is the highest of all."""
+def reset_peaks(nodes: list[Node]) -> None:
     for node in nodes:
         ask(node.port, "CONFIG RESETSTAT")
         with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
             peak.write("5")
+
+
+def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cost:
+    """The first node takes the requests and is timed. The peak is the highest of all."""
+    reset_peaks(nodes)
     before = nodes[0].cpu_seconds()
     errors = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
     refused = [error for error in errors if error.startswith(("OOM", "EXECABORT"))]
@@ -144,6 +149,26 @@ def recover(node: Node, other: Node) -> Cost:
     return Cost(peak_bytes, seconds, error="" if is_equal else "the replicas differ")
 
 
+def start_standby(launch: Launcher, options: argparse.Namespace, source: list[Node], flags: list[str]) -> Node:
+    url = url_of(node.port for node in source)
+    standby = launch.kvorum(options.kvorum, options.port + 4, 1, [*flags, "--standby-of", url])[0]
+    cap(standby)
+    catch_up(standby)
+    return standby
+
+
+def follow(standby: Node, source: Node) -> Cost:
+    """Waits for the standby, and times the source meanwhile. The peak and the stretch are the higher of the two."""
+    before, nodes = source.cpu_seconds(), (standby, source)
+    catch_up(standby)
+    return Cost(
+        peak_bytes=max(node.status("VmHWM:") for node in nodes),
+        seconds=source.cpu_seconds() - before,
+        stretch_seconds=max(longest_stretch(node)[0] for node in nodes),
+        error="" if becomes_equal(standby, source) else "the standby differs",
+    )
+
+
 class Sweep:
     def __init__(self, options: argparse.Namespace, valkey_server: str) -> None:
         self.options, self.valkey_server, self.pattern = options, valkey_server, options.only
@@ -164,6 +189,7 @@ class Sweep:
             nodes = launch.kvorum(self.options.kvorum, self.options.port, 3, flags)
             peer = launch.valkey(self.valkey_server, self.options.port + 3, maxmemory)
             leader, follower, absent = sorted(nodes, key=lambda node: "role=leader" not in cli(node.port, "info"))
+            standby = start_standby(launch, self.options, nodes, flags) if self.options.standby else None
             absent.kill()
             cap(leader)
             cap(follower)
@@ -181,9 +207,14 @@ class Sweep:
                     errors = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
                     if errors and (node is leader or not errors[0].startswith(UNKNOWN)):
                         sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
+                if standby:
+                    catch_up(standby)
+                    reset_peaks([standby])
                 own, peers = (measure(group, requests, is_pipelined) for group in ([leader, follower], [peer]))
                 own.error = own.error or ("" if leader.groups("term") == term else "an election")
                 self.report(f"{label} | `{template}`", size, own, peers)
+                if standby:
+                    self.report(f"{label} | `{template}` to the standby", size, follow(standby, leader), None)
             leader.kill()
             self.report(f"{label} | restart", size, recover(leader, follower), None)
             self.report(f"{label} | catching up", size, recover(absent, follower), None)
@@ -216,6 +247,7 @@ def main() -> None:
     parser.add_argument("--valkey-server", metavar="BINARY", help="[the one on PATH]")
     parser.add_argument("--size", type=int, default=25_000, help="the smaller size, in whole thousands [25000]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and template match")
+    parser.add_argument("--standby", action="store_true", help="also checks a standby that follows each load")
     parser.add_argument("--check", action="store_true", help="only checks that every write has a load")
     options = parser.parse_args()
     if options.size <= 0 or options.size % BULK:

@@ -17,9 +17,20 @@ from dataclasses import dataclass
 from harness.client import LOOPBACK, ask, cli, encode
 from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_on
 from harness.options import make_parser
+from harness.standby import becomes_equal
 
 from sweep.cases import FAMILIES
-from sweep.main import BULK, MEMORY_LIMIT, SPILLING, STRETCH_SECONDS_MAX, expand, longest_stretch, send
+from sweep.main import (
+    BULK,
+    MEMORY_LIMIT,
+    SPILLING,
+    STRETCH_SECONDS_MAX,
+    expand,
+    longest_stretch,
+    reset_peaks,
+    send,
+    start_standby,
+)
 from sweep.reads import NOT_SWEPT, READS, Reads
 
 REPLY_COPIES_MAX = 3
@@ -85,10 +96,7 @@ def measure(line: str, request: bytes, nodes: list[Node], work: dict[str, str]) 
     for node in nodes:
         ask(node.port, "MEMORY PURGE")
     time.sleep(SETTLING_SECONDS)
-    for node in nodes:
-        ask(node.port, "CONFIG RESETSTAT")
-        with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
-            peak.write("5")
+    reset_peaks(nodes)
     term, resident, began = nodes[0].groups("term"), [node.resident() for node in nodes], nodes[0].cpu_seconds()
     outcome = run_load(nodes[-1].port, request)
     seconds, (stretch, command) = nodes[0].cpu_seconds() - began, max(longest_stretch(node) for node in nodes)
@@ -100,6 +108,22 @@ def measure(line: str, request: bytes, nodes: list[Node], work: dict[str, str]) 
     found += ["not bounded by its request"] * (is_bounded and seconds > STRETCH_SECONDS_MAX)
     found += ["an election"] * (nodes[0].groups("term") != term)
     return f"{stretch * 1000:.0f} | {seconds * 1000:.0f} | {outcome.reply_bytes // MB} | {peak_bytes // MB}", found
+
+
+def copy_out(launch: Launcher, options: argparse.Namespace, leader: Node, flags: list[str]) -> tuple[str, list[str]]:
+    """Like `measure`, for the first copy of a standby."""
+    ask(leader.port, "MEMORY PURGE")
+    time.sleep(SETTLING_SECONDS)
+    reset_peaks([leader])
+    term, resident, began = leader.groups("term"), leader.resident(), leader.cpu_seconds()
+    standby = start_standby(launch, options, [leader], flags)
+    seconds, peak_bytes = leader.cpu_seconds() - began, leader.status("VmHWM:") - resident
+    stretch, command = max(longest_stretch(node) for node in (leader, standby))
+    found = [f"a stretch in {command or 'the background'}"] * (stretch > STRETCH_SECONDS_MAX)
+    found += ["memory"] * (peak_bytes > SPARE_BYTES)
+    found += ["an election"] * (leader.groups("term") != term)
+    found += ["the standby differs"] * (not becomes_equal(standby, leader))
+    return f"{stretch * 1000:.0f} | {seconds * 1000:.0f} | | {peak_bytes // MB}", found
 
 
 def fill(port: int, name: str, size: int) -> None:
@@ -128,6 +152,10 @@ def run_family(name: str, reads: Reads, options: argparse.Namespace) -> list[str
                 row = f"| {name} | `{line}` | {way} | {cells} | {', '.join(found)} |"
                 print(row, flush=True)
                 findings += [row] * bool(found)
+        if options.standby:
+            cells, found = copy_out(launch, options, leader, FLAGS + limits)
+            print(row := f"| {name} | a standby's copy | leader | {cells} | {', '.join(found)} |", flush=True)
+            findings += [row] * bool(found)
     return findings
 
 
@@ -136,6 +164,7 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=1_000_000, help="elements or keys, in whole thousands [1000000]")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3, help="servers [3]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and line match")
+    parser.add_argument("--standby", action="store_true", help="also copies the data of each family to a standby")
     parser.add_argument("--check", action="store_true", help="only checks that every command has a load")
     options = parser.parse_args()
     if options.size <= 0 or options.size % BULK:

@@ -36,6 +36,9 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
     every_type::prepare(site.proxy(), &mut random);
     site.write(FILL_BYTES, 100);
     site.payload_share();
+    if variable("STANDBY", false) {
+        site.attach_standby(&flags);
+    }
     site.load.shared.is_mixed.store(true, Relaxed);
 
     let mut events = Event::ALL.repeat(EVENT_ROUNDS.get());

@@ -10,6 +10,7 @@
 //! | `KVORUM_SOAK_FLAGS` | Further flags of the nodes |
 //! | `KVORUM_SOAK_HALF_CORE=true` | Half a core for each process |
 //! | `KVORUM_SOAK_STORAGE`, `KVORUM_SOAK_GROUPS`, `KVORUM_SOAK_LIMIT_MIB` | The cluster of `drift` |
+//! | `KVORUM_SOAK_STANDBY=true` | A standby that copies the full cluster of `drift`, and must end with equal data |
 
 mod cases;
 mod drift;

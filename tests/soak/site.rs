@@ -14,6 +14,8 @@ use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
+use crate::harness::standby::{catch_up, url_of};
+use crate::harness::transfer::digests_of;
 use crate::harness::{Cluster, KVORUM, LIMIT, Node, eventually_with_backoff};
 
 pub const NODE_COUNT: usize = 3;
@@ -27,6 +29,7 @@ pub struct Site {
     pub load: Load,
     proxy: Node,
     pub cluster: Cluster,
+    standby: Option<Cluster>,
     pub limit_bytes: u64,
     pub seed: u64,
     recorders: Vec<Recorder>,
@@ -54,7 +57,7 @@ impl Site {
         let started = Instant::now();
         let recorders = addresses.iter().map(|address| Recorder::start(*address, started)).collect();
         let (load, step) = (Load::new(addresses, policy, seed), "start".to_owned());
-        Self { load, proxy, cluster, limit_bytes: limit_mib << 20, seed, recorders, step, started }
+        Self { load, proxy, cluster, standby: None, limit_bytes: limit_mib << 20, seed, recorders, step, started }
     }
 
     pub fn start(limit_mib: u64, policy: Policy, flags: &str) -> Self {
@@ -62,6 +65,17 @@ impl Site {
         site.processes().for_each(Node::start);
         site.wait_ready();
         site
+    }
+
+    /// Starts a standby of one node, with the same limit as the source's nodes.
+    pub fn attach_standby(&mut self, flags: &str) {
+        let url = url_of(self.cluster.nodes.iter().map(Node::address));
+        let flags = format!("--standby-of {url} --maxmemory-policy {} {flags}", self.load.policy.name());
+        let flags: Vec<&str> = flags.split_whitespace().collect();
+        let node = &mut self.standby.insert(Cluster::prepare(1, &[PLAIN, &flags[..]].concat())).nodes[0];
+        node.cgroup = Some(Cgroup::new(self.limit_bytes >> 20));
+        node.program[0] = variable("BINARY", KVORUM.to_owned());
+        node.start();
     }
 
     /// The nodes, and then the proxy.
@@ -86,6 +100,7 @@ impl Site {
         let holds = || {
             let holds = condition(self);
             self.processes().for_each(check_within_limit);
+            self.standby.iter_mut().flat_map(|standby| &mut standby.nodes).for_each(check_within_limit);
             self.load.check();
             holds
         };
@@ -164,6 +179,12 @@ impl Site {
         self.load.check_acknowledged(&self.proxy);
         self.wait_for_equal_digests();
         self.check_not_emptied();
+        self.wait(&format!("{VIOLATION}the standby equals its source"), |site| {
+            site.standby.as_ref().is_none_or(|standby| {
+                println!("the standby has copied {} slots", catch_up(&standby.nodes[0]));
+                digests_of(standby) == digests_of(&site.cluster)
+            })
+        });
     }
 
     fn wait_for_equal_digests(&mut self) {
@@ -183,6 +204,9 @@ impl Drop for Site {
         }
         self.begin("end");
         println!("{}", self.load.summary());
+        for node in self.standby.iter().flat_map(|standby| &standby.nodes) {
+            println!("standby: {}", node.cgroup.as_ref().map(Cgroup::summary).unwrap_or_default());
+        }
         let recorded: Vec<String> = self.recorders.iter().map(Recorder::text).collect();
         for (number, node) in self.processes().enumerate() {
             let summary = node.cgroup.as_ref().map(Cgroup::summary).unwrap_or_default();
