@@ -38,7 +38,9 @@ impl Topology {
         (pairing.version, pairing.definitions_version) = (pairing.version + 1, source.version);
         Arc::make_mut(&mut self.libraries).copy(&source.libraries);
         Arc::make_mut(&mut self.indexes).copy(&source.indexes);
-        Arc::make_mut(&mut self.users).copy(&source.users);
+        if std::mem::replace(&mut pairing.users_version, source.users.version()) < source.users.version() {
+            Arc::make_mut(&mut self.users).copy(&source.users);
+        }
         self.config.raise_version();
         MetaOutcome::Changed
     }

@@ -38,6 +38,7 @@ pub struct Pairing {
     pub(crate) errand: Option<Errand>,
     /// The version of the source's definitions that this standby has.
     pub(crate) definitions_version: u64,
+    pub(super) users_version: u64,
     /// § Keeps a late request from sealing the cluster again.
     last_promotion: Option<Promotion>,
 }
@@ -147,7 +148,8 @@ impl Pairing {
     }
 
     fn follow(&mut self, source: &Counterpart) {
-        (self.era, self.has_standby, self.errand, self.definitions_version) = (source.lineage.era, false, None, 0);
+        (self.era, self.has_standby, self.errand) = (source.lineage.era, false, None);
+        (self.definitions_version, self.users_version) = (0, 0);
         self.take_role(Role::Standby(source.clone()));
     }
 

@@ -1,7 +1,9 @@
 //! What can be told about an op without applying it. The waiters of blocking commands are woken by this.
 
+use bytes::BytesMut;
+
 use crate::command::families::Extent;
-use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader};
+use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader, encode};
 use crate::command::table;
 use crate::keyspace::{Keyspace, Position};
 use crate::rdb::file::shown_key;
@@ -69,6 +71,29 @@ impl<'a> Outline<'a> {
                 key_slots.insert(index, linked);
             }
         }
+    }
+
+    /// The same joint op with only the keys of `key_slots`, which are some of those that it names. `None` unless its
+    /// command treats each key by itself, as those do that plain mode splits among groups.
+    pub(crate) fn part(self, key_slots: &[KeySlot]) -> Option<BytesMut> {
+        let row =
+            table::row_of(self.header.code).filter(|row| matches!(row.name, "mset" | "del" | "unlink" | "ts.madd"))?;
+        let (width, mut is_kept, mut part) = (row.keys.step as usize, false, BytesMut::new());
+        self.words().count().is_multiple_of(width).then_some(())?;
+        let encoded = encode(&mut part, self.header.code, *key_slots.first()?, |writer| {
+            writer.set_database(self.header.database);
+            writer.name_key_slots(key_slots);
+            for (at, word) in self.words().enumerate() {
+                if at % width == 0 {
+                    is_kept = key_slots.binary_search(&KeySlot::of_key(word)).is_ok();
+                }
+                if is_kept {
+                    writer.bytes(word);
+                }
+            }
+            Ok(())
+        });
+        encoded.ok().map(|()| part)
     }
 
     /// Whether this release can apply the op.

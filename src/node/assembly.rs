@@ -142,9 +142,8 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
     let (sightings, sightings_received) = mpsc::channel(INBOX_MAX);
-    let known = Arc::new(OnceLock::<Weak<Replication>>::new());
+    let (known, storage) = (Arc::new(OnceLock::<Weak<Replication>>::new()), topology.storage());
     let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
-    let storage = topology.storage();
     // Groups in memory take no notice of a full disk.
     let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
     let identity = (file.record.node, file.record.key_state());

@@ -46,7 +46,9 @@ impl Site {
     /// Stops keeping log for a standby, until one asks again.
     pub async fn forget_standby(&self) -> Result<(), OrderError> {
         let topology = self.topology();
-        if !topology.is_primary() || topology.pairing().version == 0 {
+        if matches!(topology.pairing().role, Role::Sealed(_)) {
+            return Err(OrderError::Sealed);
+        } else if !topology.is_primary() || topology.pairing().version == 0 {
             return Ok(());
         }
         self.record(&topology, &|next| (next.has_standby, next.errand) = (false, None)).await

@@ -130,7 +130,7 @@ impl Planner {
                 _ if code.is_group_wide() => self.add_group_wide(group, op, position).map(|()| false),
                 _ if !op.is_known() => None,
                 _ if track.seal.is_some() => Some(false),
-                _ if op.header.is_joint => Some(self.takes_joint(group, op, position)),
+                _ if op.header.is_joint => Some(self.takes_joint(group, op, position, facts)),
                 _ => Some(track.table.owns(slot) && self.state.takes(slot, group, position)),
             };
             if counts.ok_or(LinkError::Damaged)? {
@@ -144,20 +144,22 @@ impl Planner {
         Ok(())
     }
 
-    /// § An op over several slots needs all of them as they were at the source.
-    fn takes_joint(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32)) -> bool {
-        let slots: Vec<_> = if op.concerns_all_keys() {
-            Slot::all().collect()
-        } else {
-            op.named_key_slots().map(KeySlot::slot).collect()
-        };
-        let count = slots.iter().filter(|slot| self.state.takes(**slot, group, position)).count();
-        if count == 0 || !slots.iter().all(|slot| self.state.track(group).table.owns(*slot)) {
-            return false;
-        } else if count < slots.len() {
-            self.change(PairChange::LoseAll);
+    /// Whether all of an op over several key slots counts. If only some of them do, this adds their part of the op.
+    fn takes_joint(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32), facts: EntryFacts) -> bool {
+        let mut key_slots: Vec<_> =
+            if op.concerns_all_keys() { KeySlot::all().collect() } else { op.named_key_slots().collect() };
+        let (table, count) = (&self.state.track(group).table, key_slots.len());
+        let has_run = key_slots.iter().all(|key_slot| table.owns(key_slot.slot()));
+        key_slots.retain(|key_slot| has_run && self.state.takes(key_slot.slot(), group, position));
+        if key_slots.is_empty() || key_slots.len() == count {
+            return !key_slots.is_empty();
         }
-        count == slots.len()
+        match op.part(&key_slots) {
+            Some(part) => self.open.ops.push_replayed(facts, position.1, op.header.code, &part),
+            // § It needs all its keys as they were at the source.
+            None => self.change(PairChange::LoseAll),
+        }
+        false
     }
 
     /// `None` if the op is damaged.

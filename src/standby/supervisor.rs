@@ -61,7 +61,7 @@ impl Site {
             && let Some(turn) = due_turn(&topology, &group)
             && writer.write_change(turn).await.is_ok()
         {
-            tracing::info!(group = %group.id(), role = ?pairing.role, "the group has a new role");
+            tracing::info!(group = %group.id(), mode = ?group.pair().mode, "the group has a new role");
         } else {
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -65,6 +65,20 @@ fn write(client: &mut Client, step: usize) {
     }
     let members = (0..2000).map(|number| format!("m{step}-{number}")).collect::<Vec<_>>().join(" ");
     run(client, &format!("SADD pool {members};SPOP pool 700;SET large{step} {} EX 100000", large_value(3)));
+    // Each is one op per group of the source, which the standby divides among its own groups.
+    let each = |count: usize, words: &str| {
+        (0..count).map(|key| words.replace('#', &format!("{step}-{key}"))).collect::<String>()
+    };
+    run(client, &format!("{}TS.MADD{}", each(30, "TS.CREATE series#;"), each(30, " series# 5 7")));
+    run(
+        client,
+        &format!(
+            "SELECT 3;MSET{};DEL{};UNLINK{};SELECT 0",
+            each(90, " many# v#"),
+            each(20, " many#"),
+            each(40, " many#")
+        ),
+    );
     run(client, &format!("FT.CREATE index{step} PREFIX 1 note: SCHEMA text TEXT;HSET note:{step} text word{step}"));
     run(client, &format!("ACL SETUSER user{step} on >sesame +get ~*"));
     let name = format!("sample{step}");

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
 
@@ -14,6 +16,7 @@ use crate::raft::Ask;
 use crate::slot::{SLOT_COUNT, SlotSet};
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
+const GATHER_TIME_MAX: Duration = Duration::from_millis(500);
 const CALLS_AT_ONCE: usize = 8;
 const PIECE_BYTES_MIN: usize = 1 << 10;
 /// Long enough to read the largest entry from a disk. A call ends sooner when its group has another leader.
@@ -115,10 +118,12 @@ impl Supply {
     async fn gather(&self, node: NodeId, order: Order) -> Result<Piece, SupplyError> {
         let (Order::Begin { bytes_max, .. } | Order::Continue { bytes_max, .. }) = order;
         // An extract ends with the entry that exceeds its size.
-        let bytes_max = bytes_max + bytes_max / 2;
+        let (bytes_max, began) = (bytes_max + bytes_max / 2, Instant::now());
         let Piece { label, bytes, mut rest } = self.order_from(node, order).await?;
         let (mut bytes, mut grant) = (BytesMut::from(bytes), Grant::new(self.replicas.ledger(), Part::Transfers));
-        while let Some(id) = rest.map(|rest| rest.id).filter(|_| bytes.len() < bytes_max) {
+        while let Some(id) =
+            rest.map(|rest| rest.id).filter(|_| bytes.len() < bytes_max && began.elapsed() < GATHER_TIME_MAX)
+        {
             let next = self.order_from(node, Order::Continue { id, bytes_max: bytes_max - bytes.len() }).await?;
             bytes.extend_from_slice(&next.bytes);
             grant.record(bytes.capacity() as u64);

@@ -13,6 +13,7 @@ use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::scripts::{function, script};
 use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
 use crate::server::per_group::await_earlier_messages;
+use crate::server::state::Shared;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
 pub fn runs_inline(command: NodeCommand) -> bool {
@@ -67,10 +68,8 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
 
 /// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
 pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    if context.shared.replication.replicas.is_proxy()
-        && let Some(refusal) = proxy::refusal(command, args)
-    {
-        context.reply.error(refusal);
+    if let Some(refusal) = refusal(command, args, context.shared).await {
+        context.reply.error(&refusal);
         return Flow::Continue;
     }
     match command {
@@ -136,6 +135,13 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue
+}
+
+async fn refusal(command: NodeCommand, args: &Args<'_>, shared: &Shared) -> Option<String> {
+    if super::standby::lacks_keys_for(command, shared).await {
+        return Some(WireError::Loading.to_string());
+    }
+    shared.replication.replicas.is_proxy().then(|| proxy::refusal(command, args))?.map(str::to_owned)
 }
 
 fn quit(context: &mut CommandContext<'_>) -> Flow {

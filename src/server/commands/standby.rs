@@ -1,7 +1,7 @@
 //! STANDBY: a standby's calls to its source, and an operator's orders to either.
 
 use crate::cluster::Login;
-use crate::command::WireError;
+use crate::command::{NodeCommand, WireError};
 use crate::protocol::Args;
 use crate::server::commands::context::CommandContext;
 use crate::server::state::Shared;
@@ -11,7 +11,7 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
         return match shared.replication.supply.answer(&args[2]).await {
-            Ok(answer) => reply.bulk_pieces(answer.len(), [answer.into()]),
+            Ok(answer) => reply.bulk(&answer),
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
     }
@@ -20,6 +20,14 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
         Ok(false) => WireError::Syntax.reply(reply),
         Err(error) => reply.error(&format!("ERR {error}")),
     }
+}
+
+/// § Whether this command would list or count only a part of the keys, because a copy is being loaded.
+pub async fn lacks_keys_for(command: NodeCommand, shared: &Shared) -> bool {
+    use NodeCommand as C;
+    matches!(command, C::Keys | C::Scan | C::Clusterscan | C::Randomkey | C::Dbsize)
+        && shared.replication.replicas.topology().pairing().source().is_some()
+        && Box::pin(shared.replication.settings.check_source_loaded()).await.is_err()
 }
 
 /// False if the words are no order.
