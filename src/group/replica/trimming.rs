@@ -34,6 +34,10 @@ const HELD_BYTES_MIN: u64 = 64 << 20;
 /// No entries are kept for a follower that has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
+/// § An entry that alone exceeds what is kept goes after this time. Otherwise it would stay until further writes push
+/// it out, and those may be waiting for its memory.
+const OVERSIZED_MAX: Duration = Duration::from_secs(1);
+
 pub struct Trimmer {
     pub group: Arc<Group>,
     pub node_log: NodeLog,
@@ -51,6 +55,7 @@ impl Trimmer {
         let (log, raft) = (&self.group.log, self.group.raft());
         let ledger = &self.group.memory.ledger;
         let (mut grant, mut standstills) = (Grant::new(ledger, Part::Log), Standstills::new());
+        let mut oversized = None::<(u64, Instant)>;
         loop {
             let _ = tokio::time::timeout(until_tick(TICK), log.grown()).await;
             self.group.state().metrics.log_bytes.set(log.bytes() as f64);
@@ -67,7 +72,13 @@ impl Trimmer {
                 let _ = raft.trigger().snapshot().await;
             }
             tokio::time::sleep(SNAPSHOT_WAIT).await;
-            if let Some(index) = log.purgeable(kept_bytes.max(self.group.standby_log_bytes()), ENTRIES_PURGED_AT_ONCE) {
+            let kept_bytes = kept_bytes.max(self.group.standby_log_bytes());
+            let first = log.purged_index().map_or(0, |purged| purged + 1);
+            let is_oversized = log.entry_bytes(first) > kept_bytes && log.snapshot_index() >= Some(first);
+            oversized =
+                is_oversized.then(|| oversized.filter(|(index, _)| *index == first).unwrap_or((first, Instant::now())));
+            let overdue = oversized.filter(|(_, since)| since.elapsed() >= OVERSIZED_MAX).map(|(index, _)| index);
+            if let Some(index) = log.purgeable(kept_bytes, ENTRIES_PURGED_AT_ONCE).or(overdue) {
                 let _ = raft.trigger().purge_log(self.spare_followers(index, &mut standstills)).await;
             }
         }

@@ -13,6 +13,8 @@ mod full_node_commands;
 mod indexes;
 #[cfg(target_os = "linux")]
 mod large_slots;
+#[cfg(target_os = "linux")]
+mod large_values;
 mod memory_storage;
 #[cfg(target_os = "linux")]
 mod oversized;
@@ -20,7 +22,6 @@ mod oversized;
 mod resident_size;
 #[cfg(target_os = "linux")]
 mod restarts;
-#[cfg(target_os = "linux")]
 mod spilling;
 #[cfg(target_os = "linux")]
 mod transfers;

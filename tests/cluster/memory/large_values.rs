@@ -1,0 +1,26 @@
+//! Large values give their memory back when they leave a full cache.
+
+use crate::harness::cgroup::{check_within_limit, start_limited};
+use crate::harness::flags::PLAIN;
+use crate::harness::queries::call;
+use crate::harness::spilling::figure;
+use crate::harness::{LONG_WAIT, eventually};
+
+#[test]
+fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
+    let mut cluster =
+        start_limited(1, 128, &[PLAIN, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]].concat());
+    let (node, value) = (&mut cluster.nodes[0], "v".repeat(100_000));
+    for round in 0..500 {
+        let keys: Vec<_> = (0..5).map(|key| format!("{round}:{key}")).collect();
+        let words: Vec<_> = ["MSET"].into_iter().chain(keys.iter().flat_map(|key| [key.as_str(), &value])).collect();
+        assert_eq!(call(node, &words), "OK");
+    }
+    let key_count: u64 = call(node, &["DBSIZE"]).parse().unwrap();
+    assert!(key_count > 400, "only {key_count} keys are left");
+
+    assert_eq!(call(node, &["SET", "large", &"v".repeat(8 << 20)]), "OK");
+    eventually(LONG_WAIT, || "the log drops the entry".to_owned(), || figure(node, "memory_log") < 4 << 20);
+    assert_eq!(call(node, &["SET", "large", &"v".repeat(12 << 20)]), "OK");
+    check_within_limit(node);
+}
