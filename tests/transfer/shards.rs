@@ -178,10 +178,13 @@ fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finis
     fail(&cluster, &["migrate", &address, "--yes"], "CLUSTER FORGET");
     (0..3).for_each(|node| drop(source.say(node, &format!("CLUSTER FORGET {lost}"))));
 
+    let mut worker = source.nodes[1].connect();
+    worker.send_raw(b"BLPOP {c}jobs 0\r\n").unwrap();
     source.order(2, "CONFIG SET min-replicas-to-write 1000");
     assert_eq!(source.say(1, "CONFIG SET min-replicas-max-lag 0;SET c late"), "OK;OK");
     assert!(succeed(&cluster, &["migrate", &address]).contains("Finished an interrupted cut-over"));
     assert!(source.say(1, "SET c later").starts_with("NOREPLICAS"));
+    assert!(format!("{:?}", worker.receive()).contains("UNBLOCKED"));
     let count: u64 = (0..3).map(|node| source.say(node, "DBSIZE").parse::<u64>().unwrap()).sum();
     assert_eq!(say(&mut cluster.nodes[0].connect(), "EXISTS b;GETSET c own;DBSIZE"), format!("0;late;{count}"));
 }

@@ -29,7 +29,7 @@ pub struct Waiter<'g> {
 
 #[derive(Debug)]
 enum WaiterPlace<'g> {
-    Here { group: &'g Arc<Group>, leadership: Option<(u64, u64)>, waiting: Waiting<'g> },
+    Here { group: &'g Arc<Group>, leadership: Option<(u64, u64)>, is_write: bool, waiting: Waiting<'g> },
     Remote(Box<Exchange>, Claim),
 }
 
@@ -87,7 +87,7 @@ impl<'g> Waiter<'g> {
             return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
         };
         *request = waiting.request();
-        let place = WaiterPlace::Here { group, leadership, waiting };
+        let place = WaiterPlace::Here { group, leadership, is_write: target.code().is_some(), waiting };
         Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
     }
 
@@ -139,9 +139,11 @@ impl<'g> Waiter<'g> {
     /// Whether the leader with which it waits still serves its keys.
     pub fn is_home(&self, shared: &Shared) -> bool {
         match &self.place {
-            WaiterPlace::Here { group, leadership, .. } => {
+            WaiterPlace::Here { group, leadership, is_write, .. } => {
                 matches!(shared.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
                     && group.leadership() == *leadership
+// As when a Redis becomes a replica, a worker has to learn that no job will come.
+&& !(*is_write && group.is_following())
                     && shared.replication.routes.is_led(group.id())
                     && (!self.is_joint || shared.has_single_group())
             }

@@ -113,6 +113,10 @@ fn switch(sides: &mut Sides, mut layout: Layout) -> Result<String, MigrateError>
         // § A node may have joined meanwhile, or restarted without the setting.
         if layout.nodes.iter().all(|node| sides.shards().at(&node.address, &is_retired).unwrap_or(false)) {
             sides.ask_cluster("REPLICAOF", &["NO", "ONE"])?;
+            for primary in layout.primaries() {
+                // The cut-over is done, even if the user may not list clients.
+                let _ = sides.shards().at(&primary.address, &release_blocked);
+            }
             let line = format!("`{REPLICAS_SETTING} {RETIRED}`");
             return Ok(match unsaved.join(", ").as_str() {
                 "" => format!("The source's config files now have {line}, so it stays read-only after a restart.\n"),
@@ -122,6 +126,18 @@ fn switch(sides: &mut Sides, mut layout: Layout) -> Result<String, MigrateError>
             });
         }
     }
+}
+
+/// No write will ever wake a client that is blocked at a retired node, so each gets an error.
+fn release_blocked(source: &mut Connection) -> Result<(), ClientError> {
+    source.request(&["CLIENT", "UNPAUSE"])?;
+    for client in source.request(&["CLIENT", "LIST", "TYPE", "normal"])?.lines() {
+        let field = |name| client.split(' ').find_map(|field| field.strip_prefix(name));
+        if let Some(id) = field("id=").filter(|_| field("flags=").is_some_and(|flags| flags.contains('b'))) {
+            source.request(&["CLIENT", "UNBLOCK", id, "ERROR"])?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the node has saved that.
