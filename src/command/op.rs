@@ -406,11 +406,11 @@ mod tests {
     }
 
     #[test]
-    fn large_values_share_the_entrys_memory() {
+    fn a_large_value_shares_the_entrys_memory_unless_it_would_keep_much_else_alive() {
         let mut batch = BytesMut::new();
         encode(&mut batch, OpCode::SET, key_slot(), |op| {
+            op.bytes(&vec![7; 8 * SHARED_VALUE_BYTES_MIN]);
             op.bytes(&[7; SHARED_VALUE_BYTES_MIN]);
-            op.bytes(&[7; SHARED_VALUE_BYTES_MIN - 1]);
             Ok(())
         })
         .unwrap();

@@ -19,8 +19,12 @@ fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
     let key_count: u64 = call(node, &["DBSIZE"]).parse().unwrap();
     assert!(key_count > 400, "only {key_count} keys are left");
 
-    assert_eq!(call(node, &["SET", "large", &"v".repeat(8 << 20)]), "OK");
-    eventually(LONG_WAIT, || "the log drops the entry".to_owned(), || figure(node, "memory_log") < 4 << 20);
-    assert_eq!(call(node, &["SET", "large", &"v".repeat(12 << 20)]), "OK");
+    assert_eq!(call(node, &["SET", "large", &"v".repeat(10 << 20)]), "OK");
+    // Some of these requests fit the room that the last one has left, and only their writes need an eviction.
+    for mib in [12, 14, 16, 18] {
+        call(node, &["DEL", "large"]);
+        eventually(LONG_WAIT, || "the log drops the entry".to_owned(), || figure(node, "memory_log") < 4 << 20);
+        assert_eq!(call(node, &["SET", "large", &"v".repeat(mib << 20)]), "OK", "{mib} MiB");
+    }
     check_within_limit(node);
 }

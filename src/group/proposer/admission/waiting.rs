@@ -24,6 +24,8 @@ const EVICTING_WAIT_MAX: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause before a large write is tried again is random, so that two leaders whose loans have met do not meet again.
 const PAUSE_MS_MAX: u64 = 50;
+/// Most large writes have their room sooner, without evicting for their entries too.
+const HELD_UP_MIN: Duration = Duration::from_millis(500);
 
 pub struct Waiting {
     memory: Arc<MemoryAccounts>,
@@ -38,6 +40,8 @@ pub struct Waiting {
     /// This round has writes that have waited.
     has_released: bool,
     wanted_bytes: u64,
+    /// What `want` evicts for on this node.
+    own_wanted_bytes: u64,
     want: Grant,
 }
 
@@ -60,6 +64,7 @@ impl Waiting {
             is_overdue: false,
             has_released: false,
             wanted_bytes: 0,
+            own_wanted_bytes: 0,
             want,
         }
     }
@@ -146,12 +151,16 @@ impl Waiting {
         self.has_released = !ready.is_empty();
         self.looks_again = if bytes >= CHUNK_BYTES_MAX { now } else { now + POLL_INTERVAL };
         let needs = self.writes.iter().map(|(_, need)| need).chain(&self.of_requests);
-        let peak = needs.map(|need| need.peak).max_by_key(|peak| needed_bytes(*peak));
-        let wanted_bytes = peak.map_or(0, needed_bytes);
+        let largest = needs.max_by_key(|need| needed_bytes(need.peak));
+        let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.peak)), &self.memory.ledger);
+        // This node has the entry in memory already. Its request evicts for that, unless it has found room by itself.
+        let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
+        let held_up = largest.filter(|need| need.is_large && now >= need.from + HELD_UP_MIN);
+        let entry_bytes = held_up.map_or(0, |need| (wanted_bytes - need.peak.bytes()).saturating_sub(by_others_bytes));
+        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(ledger.working_bytes() / 2);
+        self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes));
+        self.want.evict_for(self.own_wanted_bytes);
         if std::mem::replace(&mut self.wanted_bytes, wanted_bytes) != wanted_bytes {
-            // This node has the entry in memory already, and has evicted for it if it takes over half a working room.
-            let own_bytes = peak.map_or(0, Peak::bytes).saturating_add(self.memory.ledger.working_bytes() / 2);
-            self.want.evict_for(wanted_bytes.min(own_bytes));
             self.memory.credit.want(group, wanted_bytes);
         }
         self.memory.refresh();
