@@ -389,7 +389,7 @@ fn apply_pipelines(requests: &[Vec<u8>]) -> Work {
     Work::new(requests.len(), move || {
         index += 1;
         let (mut ops, mut runs) = (batch.clone(), OpRuns::default());
-        let entry = EntryFacts { stamp: NOW, seq: index, level: COLLECTIONS_LEVEL };
+        let entry = EntryFacts { stamp: NOW, seq: index, level: COLLECTIONS_LEVEL, op_shift: 0 };
         runs.allow_until(count);
         for number in 0..count {
             if (number as usize).is_multiple_of(WARMED_AT_ONCE) {

@@ -87,14 +87,13 @@ impl<'a> Side<'a> {
         let (is_new, mut warning) = (before.role != RoleName::Primary, String::new());
         if is_new && flags.force {
             warning = loss_warning(&self.watch(&mut |pair| pair.is_settled)?);
-            say(warning.trim_end());
         }
         // The meta group is listed too.
-        if is_new && self.before.groups.len() == 2 {
-            say("This cluster has one group, so an old source with several groups cannot follow it.");
+        if self.before.groups.len() == 2 && before.link.as_ref().is_some_and(|link| link.source_groups > 1) {
+            say("This cluster has one group, so the old source, which has several, cannot follow it.");
         }
         if is_new && !flags.yes {
-            confirm("Make this cluster take the writes, in place of the other?")?;
+            confirm(&format!("{warning}Make this cluster take the writes, in place of the other?"))?;
         }
         let words: Vec<&str> =
             ["STANDBY", "PROMOTE"].into_iter().chain(flags.force.then_some("FORCE")).chain(url).collect();
@@ -110,7 +109,12 @@ impl<'a> Side<'a> {
         if after.role != RoleName::Primary {
             return Err(format!("the promotion was cancelled; this cluster is {}", pair_text(&after)));
         }
-        Ok(format!("Promoted: this cluster takes writes, in era {}.\n{warning}", after.era))
+        let advice = if flags.force {
+            &warning
+        } else {
+            "`kvorum cluster status` at the old source shows whether it reaches this one.\n"
+        };
+        Ok(format!("Promoted: this cluster takes writes, in era {}.\n{advice}", after.era))
     }
 
     pub fn follow(mut self, flags: &FollowFlags) -> Result<String, String> {

@@ -39,7 +39,8 @@ impl Topology {
         Arc::make_mut(&mut self.libraries).copy(&source.libraries);
         Arc::make_mut(&mut self.indexes).copy(&source.indexes);
         if std::mem::replace(&mut pairing.users_version, source.users.version()) < source.users.version() {
-            Arc::make_mut(&mut self.users).copy(&source.users);
+            let copied = pairing.copied_users.replace(source.users.iter().map(|(name, _)| name.to_vec()).collect());
+            Arc::make_mut(&mut self.users).copy(&source.users, copied.as_deref());
         }
         self.config.raise_version();
         MetaOutcome::Changed

@@ -51,5 +51,7 @@ pub struct StandbyStatus {
     pub is_whole: bool,
     /// How many slots have been copied since the cluster became a standby. The first copy has 1024.
     pub copied_slots: u64,
+    /// 0 while the link does not know them.
+    pub source_groups: usize,
     pub trouble: Option<String>,
 }

@@ -39,6 +39,8 @@ pub struct Pairing {
     /// The version of the source's definitions that this standby has.
     pub(crate) definitions_version: u64,
     pub(super) users_version: u64,
+    /// The users that go when the source lacks them. `None` stands for all, as on a former source.
+    pub(super) copied_users: Option<Vec<Vec<u8>>>,
     /// § Keeps a late request from sealing the cluster again.
     last_promotion: Option<Promotion>,
 }
@@ -150,6 +152,9 @@ impl Pairing {
     fn follow(&mut self, source: &Counterpart) {
         (self.era, self.has_standby, self.errand) = (source.lineage.era, false, None);
         (self.definitions_version, self.users_version) = (0, 0);
+        if self.source().is_none() {
+            self.copied_users = (self.version == 0).then(Vec::new);
+        }
         self.take_role(Role::Standby(source.clone()));
     }
 

@@ -126,11 +126,19 @@ impl StoredUsers {
         next
     }
 
-    /// § The default user stays if the source stores none, since deleting it could open the cluster.
-    pub(super) fn copy(&mut self, source: &Self) {
-        let deleted = self.iter().filter(|(name, _)| *name != b"default").map(|(name, _)| (name.to_vec(), None));
-        let copied = source.iter().map(|(name, user)| (name.to_vec(), Some(user.rules.clone())));
-        *self = self.edited(&deleted.chain(copied).collect_tree());
+    /// `earlier` has the sorted names of the last copy. Other users are the standby's own, and stay.
+    ///
+    /// § The default user is never deleted, and never replaced by one that needs no password, since either could open
+    /// a standby that its operator has closed.
+    pub(super) fn copy(&mut self, source: &Self, earlier: Option<&[Vec<u8>]>) {
+        let is_open = |user: &StoredUser| user.rules.0.starts_with(&[b"on".to_vec(), b"nopass".to_vec()]);
+        let is_closed = self.get(b"default").is_some_and(|own| !is_open(own));
+        let goes = |name: &Vec<u8>| name != b"default" && earlier.is_none_or(|names| names.binary_search(name).is_ok());
+        let deleted = self.iter().map(|(name, _)| name.to_vec()).filter(goes).map(|name| (name, None));
+        let copied = source.iter().filter(|(name, user)| !(*name == b"default" && is_closed && is_open(user)));
+        *self = self.edited(
+            &deleted.chain(copied.map(|(name, user)| (name.to_vec(), Some(user.rules.clone())))).collect_tree(),
+        );
     }
 
     fn apply(&mut self, change: &UserChange) -> UserOutcome {

@@ -70,6 +70,9 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
         tokio::time::sleep(pause).await;
     }
     shared.is_loading.store(false, Ordering::Release);
+    if login.password.is_some() && shared.users.get(b"default").is_some_and(|account| account.user.accepts(b"")) {
+        tracing::warn!("clients need no password here, because requirepass is not copied from the source");
+    }
     match shared.replication.replicas.topology().pairing().source() {
         None => tracing::warn!("standby-of is ignored, because this cluster is a primary; remove the setting"),
         Some(source) if source.login != login => {

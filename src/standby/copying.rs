@@ -1,4 +1,4 @@
-//! Replaces the slots that one of the source's groups serves by a copy (`group/replica/slot_copy.rs`).
+//! Replaces the slots that the logs do not continue by a copy (`group/replica/slot_copy.rs`).
 //!
 //! § The copy is spooled whole before the old keys go, so a source that is lost meanwhile costs the standby nothing.
 //! § It is newer than all tracks, so the logs continue it even if its slots move at the source.
@@ -13,7 +13,7 @@ use super::writer::Writer;
 use crate::cluster::{GroupId, LinkState};
 use crate::command::op::KEY_BYTES_MAX;
 use crate::files::Spool;
-use crate::group::{GroupState, PairChange};
+use crate::group::{CopyHead, GroupState, PairChange};
 use crate::ledger::{Grant, Part};
 use crate::raft::blocking;
 use crate::replication::{Call, GroupCall, Label, Piece};
@@ -23,14 +23,59 @@ const BATCH_BYTES_MIN: usize = 128 << 10;
 /// One change in a page holds a key and as many bytes of its value.
 const PAGE_BYTES_MAX: usize = 2 * KEY_BYTES_MAX + (1 << 20);
 
-/// The planner must have no batches left.
-pub(super) async fn copy_from(
+/// The slots that one of the source's groups has sent.
+struct Spooled {
     group: GroupId,
+    head: CopyHead,
+    slots: SlotSet,
+    spool: Arc<Spool>,
+}
+
+/// The planner must have no batches left.
+pub(super) async fn copy_wanted(
     source: &mut Source,
     planner: &mut Planner,
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
-    let (site, wanted) = (&writer.site, planner.state.wanted_slots());
+    let (mut wanted, state) = (planner.state.wanted_slots(), &planner.state);
+    let holders = state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
+    let holders: Vec<_> = holders.map(|(group, _)| *group).collect();
+    // § Old keys go all at once, or one group's copy could wait for ever for the memory of another's.
+    let has_old_keys = held_bytes(writer, wanted) > 0;
+    for groups in holders.chunks(if has_old_keys { usize::MAX } else { 1 }) {
+        let (mut copies, before) = (Vec::new(), wanted);
+        for group in groups {
+            let copy = receive(*group, wanted, source, writer).await?;
+            wanted = wanted.without(&copy.slots);
+            copies.push(copy);
+        }
+        let (slots, bytes) =
+            (before.without(&wanted), copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add));
+        // § Whole data is not given up for a copy that cannot fit.
+        if let growth_bytes @ 1.. = bytes.saturating_sub(held_bytes(writer, slots))
+            && planner.state.missing_slots().is_empty()
+        {
+            writer.check_growth(growth_bytes)?;
+        }
+        if !source.is_current() {
+            return Err(LinkError::Ended);
+        }
+        tracing::info!(group = %writer.group.id(), slot_count = slots.iter().count(), bytes, "loading a copy from the source");
+        planner.change(PairChange::Clear(slots));
+        writer.write_all(planner.take_batches()).await?;
+        for copy in copies {
+            load(copy, planner, writer).await?;
+        }
+    }
+    Ok(())
+}
+
+fn held_bytes(writer: &Writer, slots: SlotSet) -> u64 {
+    slots.iter().map(|slot| writer.group.keyspace().slot_size(slot).1).sum()
+}
+
+async fn receive(group: GroupId, wanted: SlotSet, source: &mut Source, writer: &Writer) -> Result<Spooled, LinkError> {
+    let site = &writer.site;
     let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.replication.supply.budget_bytes());
     let first = source.call(Call::Groups { calls, slots: wanted, bytes_max }).await?.pieces.pop();
     let Some(Piece { label: Label::Copy(head), mut bytes, mut rest }) = first.transpose()? else {
@@ -39,7 +84,7 @@ pub(super) async fn copy_from(
     // Only now, because this state keeps an operator from promoting the standby of a lost source.
     site.note(writer.group.id(), &|note| (note.state, note.trouble) = (LinkState::Sync, None));
     let named = head.slots.iter().map(|(slot, _)| Slot::new(slot.get()).filter(|slot| wanted.contains(*slot)));
-    let slots: SlotSet = named.collect::<Option<_>>().ok_or(LinkError::Damaged)?;
+    let slots = named.collect::<Option<_>>().ok_or(LinkError::Damaged)?;
     let spool = Arc::new(Spool::new(site.directory.clone(), site.free_bytes_min));
     let mut grant = Grant::new(site.replication.replicas.ledger(), Part::Transfers);
     loop {
@@ -53,17 +98,17 @@ pub(super) async fn copy_from(
         Piece { bytes, rest, .. } = source.fetch(next).await?;
     }
     spool.close();
-    if !source.is_current() {
-        return Err(LinkError::Ended);
-    }
-    let (slot_count, bytes) = (head.slots.len(), spool.figures().written_bytes);
-    tracing::info!(group = %writer.group.id(), slot_count, bytes, "loading a copy from the source");
-    planner.change(PairChange::Clear(slots));
-    writer.write_all(planner.take_batches()).await?;
+    Ok(Spooled { group, head, slots, spool })
+}
+
+async fn load(
+    Spooled { group, head, slots, spool }: Spooled,
+    planner: &mut Planner,
+    writer: &mut Writer,
+) -> Result<(), LinkError> {
     while !spool.figures().is_drained() {
         let (spool, state) = (spool.clone(), writer.group.state().clone());
         let batch = blocking(move || next_batch(&spool, slots, &state)).await.flatten().map_err(LinkError::Spool)?;
-        grant.record(batch.ops.bytes.len() as u64);
         writer.write_all(vec![batch]).await?;
     }
     planner.change(PairChange::Loaded { group, head });

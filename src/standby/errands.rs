@@ -75,7 +75,12 @@ impl Errands<'_> {
     }
 
     async fn copy_definitions(&mut self, pairing: &Pairing) -> Result<(), LinkError> {
-        if let Some(definitions) = self.source.call(Call::Definitions(pairing.definitions_version)).await?.definitions {
+        let Answer { lineage, definitions, .. } =
+            self.source.call(Call::Definitions(pairing.definitions_version)).await?;
+        // § A later forced promotion of this standby must go beyond the source's era.
+        if lineage.era > pairing.era {
+            self.site.replication.settings.change_pairing(pairing, &|next| next.era = lineage.era).await?;
+        } else if let Some(definitions) = definitions {
             let op = MetaOp::CopyDefinitions { generation: pairing.generation, definitions };
             self.site.replication.meta.propose_anywhere(&op).await?;
         }
@@ -87,8 +92,15 @@ impl Errands<'_> {
         let (settings, pairing) = (&self.site.replication.settings, topology.pairing());
         let Some(sealed) = self.sealed.as_ref().filter(|answer| answer.seal == Some(promotion)) else {
             self.give_up_if_late(pairing).await?;
-            // A source that answers without a seal is still finishing its slot moves.
-            let is_sealed = self.sealed.insert(self.source.call(Call::Seal(promotion)).await?).seal == Some(promotion);
+            let answer = self.sealed.insert(self.source.call(Call::Seal(promotion)).await?);
+            if answer.promised_seal != Some(promotion) {
+                tracing::warn!(
+                    "the promotion is cancelled, because the source was promoted by force or is sealed for another standby"
+                );
+                self.site.cancel(pairing).await?;
+            }
+            // Until then the source is finishing its slot moves, and takes writes.
+            let is_sealed = answer.seal == Some(promotion);
             self.open_at = Instant::now();
             return Ok(if is_sealed { Duration::ZERO } else { 5 * SEALS_POLL });
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::copying::copy_from;
+use super::copying::copy_wanted;
 use super::error::LinkError;
 use super::freshness::Freshness;
 use super::planner::{Planner, Wait};
@@ -28,6 +28,9 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Copies burden the source, so they become this rare while the link does not catch up.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// § An entry needs several times its size on both sides, and a copy comes in small pages. So a copy replaces an entry
+/// that has lacked room for this long, unless the standby's data itself is too large.
+const HELD_MAX: Duration = Duration::from_secs(8);
 const DIVERGED_ADVICE: &str =
     "run `kvorum cluster promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again";
 
@@ -40,6 +43,10 @@ pub(super) struct Link {
     copy_pause: Duration,
     next_copy: Instant,
     copy_trouble: Option<String>,
+    /// Since when the next entries have lacked room, on either side.
+    held_since: Option<Instant>,
+    /// The last batch has found no room, so a good poll is no reason to clear the trouble.
+    awaits_room: bool,
 }
 
 /// The outcome of one poll.
@@ -50,6 +57,7 @@ struct Round {
     failures: Vec<SupplyError>,
     /// The groups that have more entries than their extracts.
     unfinished: Vec<GroupId>,
+    /// The next poll should follow at once.
     is_cut: bool,
     grant: Grant,
 }
@@ -65,6 +73,8 @@ impl Link {
             copy_pause: RETRY_PAUSE_MIN,
             next_copy,
             copy_trouble: None,
+            held_since: None,
+            awaits_room: false,
         }
     }
 
@@ -89,7 +99,8 @@ impl Link {
         while self.group.leads() && planner.state.mode.is_standby() {
             Box::pin(self.prepare(&mut planner, &mut writer)).await?;
             let (complete_at, mut batches) = (freshness.complete_at(&planner.state), Vec::new());
-            if planner.has_news() || logged_at.elapsed() >= IDLE_LOG_INTERVAL {
+            let has_news = planner.has_news();
+            if has_news || logged_at.elapsed() >= IDLE_LOG_INTERVAL {
                 complete_at.into_iter().for_each(|at| planner.change(PairChange::Complete(at)));
                 (batches, logged_at) = (planner.take_batches(), Instant::now());
             }
@@ -103,7 +114,7 @@ impl Link {
                 (Instant::now(), self.poll(&planner, &mut freshness).await)
             };
             let (written, (began, round)) = tokio::join!(Box::pin(write), Box::pin(poll));
-            let round = written.and(round)?;
+            let round = self.note_room(written.and(round), has_news)?;
             (planner.level, planner.batch_bytes_max) = (self.site.topology().level(), self.group.source_batch_bytes());
             waits = plan(&mut planner, &round, &waits)?;
             next_poll = began
@@ -120,6 +131,11 @@ impl Link {
 
     /// Opens the tracks and copies slots, if that is needed and due.
     async fn prepare(&mut self, planner: &mut Planner, writer: &mut Writer) -> Result<(), LinkError> {
+        if self.held_since.is_some_and(|since| since.elapsed() > HELD_MAX) && writer.check_growth(0).is_ok() {
+            tracing::warn!("a large write lacks memory at the source or here, so the standby is copied again");
+            planner.change(PairChange::LoseAll);
+            self.held_since = None;
+        }
         if planner.state.tracks.is_empty() && planner.state.halt.is_none() {
             writer.write_all(planner.take_batches()).await?;
             let tracks = self.open(planner).await?;
@@ -129,19 +145,12 @@ impl Link {
             writer.write_all(planner.take_batches()).await?;
             return Err(LinkError::Halted(reason));
         }
-        let wanted = planner.state.wanted_slots();
-        if wanted.is_empty() || Instant::now() < self.next_copy {
+        if planner.state.wanted_slots().is_empty() || Instant::now() < self.next_copy {
             return Ok(());
         }
         writer.write_all(planner.take_batches()).await?;
 
-        let holders = planner.state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
-        let mut outcome = Ok(());
-        for group in holders.map(|(group, _)| *group).collect::<Vec<_>>() {
-            if outcome.is_ok() {
-                outcome = copy_from(group, &mut self.source, planner, writer).await;
-            }
-        }
+        let outcome = copy_wanted(&mut self.source, planner, writer).await;
         if !matches!(outcome, Err(LinkError::Unreachable { .. } | LinkError::Supply(SupplyError::Unavailable))) {
             self.copy_pause = COPY_PAUSE_MAX.min(2 * self.copy_pause);
         }
@@ -207,17 +216,35 @@ impl Link {
             round.grant.record(held_bytes);
             commit_index.into_iter().for_each(|index| freshness.note(*group, index, asked_at));
             round.unfinished.extend((is_cut || commit_index.is_none()).then_some(*group));
-            round.is_cut |= is_cut;
+            // A busy source with its log in memory may keep little more than one poll's worth.
+            round.is_cut |= is_cut || total_bytes > bytes_max / 4 / tracks.len();
             round.extracts.push((*group, bytes));
         }
         Ok(round)
     }
 
+    fn note_room(&mut self, round: Result<Round, LinkError>, has_written: bool) -> Result<Round, LinkError> {
+        let lacks_memory = match &round {
+            Ok(round) => round.failures.contains(&SupplyError::Memory),
+            Err(error) => matches!(error, LinkError::Room(Delay::Memory)) && self.group.standby_growth_bytes() >= 0,
+        };
+        if lacks_memory {
+            self.held_since.get_or_insert_with(Instant::now);
+        } else if has_written || round.is_err() {
+            self.held_since = None;
+        }
+        self.awaits_room = matches!(round, Err(LinkError::Room(_))) || (self.awaits_room && !has_written);
+        round
+    }
+
     fn note_round(&mut self, planner: &Planner, round: &Round) {
         self.retry_pause = RETRY_PAUSE_MIN;
         let trouble = round.failures.first().map(ToString::to_string);
+        self.held_since.take_if(|_| trouble.is_none() && !planner.has_news());
         if !planner.state.wanted_slots().is_empty() {
             return self.report(LinkState::Connecting, trouble.or_else(|| self.copy_trouble.clone()));
+        } else if self.awaits_room && planner.has_news() {
+            return;
         } else if trouble.is_none() && !round.is_cut {
             self.copy_pause = RETRY_PAUSE_MIN;
         }
@@ -241,7 +268,7 @@ fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wa
     let waits = planner.plan(&round.extracts)?;
     if round.failures.contains(&SupplyError::Purged) {
         tracing::warn!(
-            "the source's log no longer continues this standby, which is copied again; see standby-log-bytes"
+            "the source's log no longer continues this standby, which is copied again; it keeps at most standby-log-bytes, and less if it lacks room"
         );
         planner.change(PairChange::LoseAll);
     }

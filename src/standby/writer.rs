@@ -7,19 +7,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tokio::time::Instant;
 
 use super::error::LinkError;
 use super::planner::Batch;
 use super::source::Site;
+use crate::cluster::NodeMemory;
 use crate::command::Outline;
 use crate::command::op::OpCode;
 use crate::group::{FollowFence, FollowOp, Group, PairChange, PairState};
+use crate::ledger::signed;
 use crate::planted::{self, Bug};
 use crate::replication::Delay;
 
 /// Doubles with each look, since a look may rehearse the batch.
 const ROOM_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ROOM_PAUSE_MAX: Duration = Duration::from_millis(640);
+/// The link then begins again, and so learns whether the source has purged the batch meanwhile.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 /// § A cache exceeds `maxmemory` a little before it evicts, and those evictions come later in its log. So a standby
 /// with the same setting waits only beyond this margin.
 const MAXMEMORY_MARGIN_PART: u64 = 8;
@@ -58,6 +63,21 @@ impl Writer {
         self.log(BytesMut::new(), vec![change], false).await
     }
 
+    /// Fails unless the data may grow by this much.
+    pub fn check_growth(&self, bytes: u64) -> Result<(), Delay> {
+        if self.exceeds_maxmemory(bytes) {
+            return Err(Delay::Maxmemory);
+        }
+        (signed(bytes) <= self.group.standby_growth_bytes()).then_some(()).ok_or(Delay::Memory)
+    }
+
+    fn exceeds_maxmemory(&self, added_bytes: u64) -> bool {
+        let replicas = &self.site.replication.replicas;
+        let NodeMemory { used_bytes, max_bytes } = replicas.memory();
+        let bytes = added_bytes.saturating_add(used_bytes + replicas.accounts().moving_bytes());
+        max_bytes > 0 && bytes > max_bytes.saturating_add(max_bytes / MAXMEMORY_MARGIN_PART + MAXMEMORY_MARGIN_BYTES)
+    }
+
     async fn log(&mut self, ops: BytesMut, changes: Vec<PairChange>, has_transaction: bool) -> Result<(), LinkError> {
         let fence = FollowFence::Link { version: self.version, has_transaction };
         self.version += 1;
@@ -70,18 +90,13 @@ impl Writer {
     /// § A standby neither evicts nor refuses, so the source's writes wait in the source's log.
     async fn await_room(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
         let (replicas, group, mut pause) = (&self.site.replication.replicas, &self.group, ROOM_PAUSE_MIN);
-        let grows =
-            Outline::all(&ops).any(|op| op.header.code == OpCode::MOVE || crate::command::grows(op.header.code));
+        let (began, is_copy) =
+            (Instant::now(), Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE));
+        let grows = is_copy || Outline::all(&ops).any(|op| crate::command::grows(op.header.code));
         loop {
-            let memory = replicas.memory();
-            let bytes_max =
-                memory.max_bytes.saturating_add(memory.max_bytes / MAXMEMORY_MARGIN_PART + MAXMEMORY_MARGIN_BYTES);
             let delay = if group.refuses_writes() || !replicas.space().fits(ops.len() as u64) {
                 Delay::Disk
-            } else if grows
-                && memory.max_bytes > 0
-                && memory.used_bytes + replicas.accounts().moving_bytes() > bytes_max
-            {
+            } else if grows && self.exceeds_maxmemory(0) {
                 Delay::Maxmemory
             } else if group.admits_from_source(&mut ops).await.ok_or(LinkError::Ended)? {
                 break;
@@ -90,6 +105,9 @@ impl Writer {
             };
             if !group.leads() || self.site.topology().pairing().generation != self.generation {
                 return Err(LinkError::Ended);
+            }
+            if began.elapsed() > ROOM_WAIT_MAX && !is_copy {
+                return Err(delay.into());
             }
             self.site.pause(pause).await;
             pause = ROOM_PAUSE_MAX.min(2 * pause);

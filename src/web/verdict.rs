@@ -280,6 +280,7 @@ mod tests {
             lag_ms,
             is_whole: true,
             copied_slots: 0,
+            source_groups: 0,
             trouble: None,
         });
         let role = RoleName::Standby;

@@ -81,11 +81,42 @@ fn a_full_cache_and_its_standby_stay_within_one_limit_and_a_stopped_standby_cost
     }
     check_caches(source, standby);
 
+    // This needs more room than a full standby has.
+    assert_eq!(call(source, &["SET", "large", &"v".repeat(10 << 20)]), "OK");
+    check_caches(source, standby);
     standby.signal("STOP");
     write_mib(source, 2 * LIMIT_MIB..3 * LIMIT_MIB);
     standby.signal("CONT");
     write_mib(source, 0..LIMIT_MIB / 4);
     check_caches(source, standby);
+}
+
+#[test]
+fn a_new_copy_takes_the_room_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
+    let source = Cluster::start(1, &["--groups", "2"]);
+    let (node, value) = (&source.nodes[0], "v".repeat(5 << 20));
+    let key_in =
+        |group: &str| (0..99).map(|key| key.to_string()).find(|key| place(&source, 0, key).unwrap().1 == group);
+    let [first, second] = ["1", "2"].map(|group| key_in(group).unwrap());
+    assert_eq!(call(node, &["SET", &second, &value]), "OK");
+    let relay = Relay::start(node, Duration::ZERO);
+    let standby = start_standby(1, &url_of([relay.address]), &["--maxmemory", "6mb"]);
+    let copy_after = |writes: &[&[&str]]| {
+        assert_eq!(call(&standby.nodes[0], &["STANDBY", "FOLLOW", &url_of([relay.address])]), "OK");
+        relay.cut();
+        wait_for_trouble(&standby.nodes[0], "cannot reach");
+        writes.iter().for_each(|words| drop(call(node, words)));
+        assert_eq!(call(&standby.nodes[0], &["STANDBY", "FOLLOW", &url_of([node.address()]), "DISCARD"]), "OK");
+    };
+    copy_after(&[&["DEL", &second], &["SET", &first, &value]]);
+    check_equal(&source, &standby);
+
+    relay.lead_to(node);
+    copy_after(&[&["SET", &second, &value]]);
+    wait_for_trouble(&standby.nodes[0], "exceeds maxmemory");
+    assert_eq!(call(&standby.nodes[0], &["KEYS", "*"]), first);
+    assert_eq!(call(&standby.nodes[0], &["CONFIG", "SET", "maxmemory", "0"]), "OK");
+    check_equal(&source, &standby);
 }
 
 /// A write that is lost, repeated or out of order shows in the values.

@@ -94,6 +94,19 @@ fn an_unrelated_cluster_with_keys_does_not_become_a_standby() {
     wait_for_reply(node, "SET kept 1 GET", "1");
 }
 
+#[test]
+fn the_sources_users_neither_open_a_standby_nor_lock_its_operator_out() {
+    let source = start_source(&[]);
+    let standby = start_standby(1, &url_of([source.nodes[0].address()]), &[]);
+    assert_eq!(say(&standby.nodes[0], "ACL SETUSER own on >west +@all"), "OK");
+    assert_eq!(say(&standby.nodes[0], "ACL SETUSER default >west"), "OK");
+    assert_eq!(say(&source.nodes[0], "ACL SETUSER default -flushall"), "OK");
+    assert_eq!(say(&source.nodes[0], "ACL SETUSER late on >east"), "OK");
+    wait_for_reply(&standby.nodes[0], "AUTH late east", "OK");
+    assert_eq!(say(&standby.nodes[0], "AUTH own west"), "OK");
+    assert!(say(&standby.nodes[0], "GET kept").starts_with("NOAUTH"));
+}
+
 fn start_source(flags: &[&str]) -> Cluster {
     let source = Cluster::start(1, flags);
     wait_for_reply(&source.nodes[0], LINK_USER, "OK");

@@ -91,6 +91,28 @@ fn a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discarding
     assert!(say(&old.nodes[0], "INCR {t}new").starts_with("READONLY"));
 }
 
+#[test]
+fn a_seal_releases_blocked_workers_and_a_source_that_was_forced_open_ends_the_promotion() {
+    let source = Cluster::start(1, &[]);
+    // The source is sealed a second before the standby hears of it.
+    let relay = Relay::start(&source.nodes[0], Duration::from_secs(2));
+    let mut standby = start_standby(1, &url_of([source.nodes[0].address()]), &[]);
+    let mut worker = source.nodes[0].connect();
+    worker.send_raw(b"BLPOP jobs 0\r\n").unwrap();
+    assert_eq!(say(&standby.nodes[0], &format!("STANDBY FOLLOW {}", url_of([relay.address]))), "OK");
+    wait_for_reply(&standby.nodes[0], "STANDBY PROMOTE", "OK");
+    assert!(format!("{:?}", worker.receive()).contains("READONLY"));
+    standby.nodes[0].kill();
+
+    succeed(&source, &["cluster", "promote", "--force", "--yes"]);
+    standby.nodes[0].start();
+    wait_for_reply(&standby.nodes[0], &format!("STANDBY FOLLOW {}", url_of([source.nodes[0].address()])), "OK");
+    let pair = || status(&standby.nodes[0])["pair"].clone();
+    eventually(LONG_WAIT, || pair().to_string(), || pair()["era"] == 2 && pair()["promotion"].is_null());
+    assert_eq!(say(&source.nodes[0], "SET later 1"), "OK");
+    assert_eq!(check_equal(&source, &standby), ONE_COPY);
+}
+
 impl Counter {
     fn start(number: usize, sides: &[Cluster; 2]) -> Self {
         let (acknowledged, mut clients) = (Arc::new(AtomicU64::new(0)), sides.each_ref().map(Cluster::client));

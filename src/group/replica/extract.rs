@@ -154,10 +154,11 @@ impl Group {
             return 0;
         }
         let balance = self.memory.ledger.balance();
-        let unused_bytes = balance.hot_capacity_bytes().saturating_sub(balance.data_bytes);
+        let unused_bytes =
+            balance.hot_capacity_bytes().saturating_sub(balance.data_bytes.saturating_add(balance.wanted_bytes));
         let node_bytes = match balance.is_spent() {
             true => balance.working_bytes / 32,
-            false => balance.working_bytes / 8 + unused_bytes / 4,
+            false => balance.working_bytes / if balance.is_low() { 8 } else { 4 } + unused_bytes / 4,
         };
         let memory_bytes = node_bytes / self.memory.replica_count().max(1) as u64;
         if !self.log.is_on_disk() {

@@ -7,8 +7,8 @@ use bytes::BytesMut;
 
 use crate::cluster::{FollowStatus, LinkState, LinkStatus};
 use crate::command::op::{EntryFacts, OpCode};
-use crate::command::{Forecast, Outline};
-use crate::group::credit::Fitting;
+use crate::command::{Forecast, Outline, Peak};
+use crate::group::credit::{Fitting, Room};
 use crate::group::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::group::replica::handle::Group;
 use crate::group::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
@@ -82,12 +82,11 @@ impl Group {
 
     /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
     /// is ending.
-    ///
-    /// § The data may exceed the capacity as it may for a slot move. A source with the same limit fills its own,
-    /// and the evictions that make room come later in its log.
     pub(crate) async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
         let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
-        let room = memory.room(self.id()).overdrawn(memory.ledger.working_bytes() / OVERDRAFT_PART);
+        // The batch is in memory already, which is one of its entry's two copies.
+        let built = Peak { logged_bytes: ops.len() as u64 / 2, ..Peak::default() };
+        let room = self.standby_room().for_built_entry(built);
         let entry = EntryFacts { stamp: state.stamp(), seq: 1, level: state.present_level(), op_shift: 0 };
         let fitting = Fitting::new(Forecast::new(entry.level, []), room);
         let first_code = Outline::all(ops).next().map(|op| op.header.code);
@@ -109,6 +108,17 @@ impl Group {
             memory.report_due.notify_one();
         }
         Some(fits)
+    }
+
+    /// How much more data a standby's group can hold on its fullest node. Negative if that is overfull.
+    pub(crate) fn standby_growth_bytes(&self) -> i64 {
+        self.standby_room().growth_bytes.saturating_add_unsigned(self.memory.spill_room_bytes().unwrap_or(0))
+    }
+
+    /// § The data may exceed the capacity as it may for a slot move. A source with the same limit fills its own, and
+    /// the evictions that make room come later in its log.
+    fn standby_room(&self) -> Room {
+        self.memory.room(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.

@@ -46,7 +46,7 @@ impl Group {
                 begun: None,
                 grant: TransferGrant::new(&ledger, key_count, bytes),
             };
-            let head = CopyHead { position: (last.index, last.op), stamp: state.stamp(), slots: moves };
+            let head = CopyHead { position: (last.index, last.op), stamp: state.stamp(), slots: moves, bytes };
             // § A standby that has reached a seal must keep its data until it is promoted.
             (!state.is_following()).then_some((head, image))
         };

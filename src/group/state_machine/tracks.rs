@@ -77,6 +77,8 @@ enum SlotCopy {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CopyHead {
     pub position: (u64, u32),
+    /// The memory of the keys.
+    pub bytes: u64,
     pub stamp: Timestamp,
     /// Each with its last move.
     pub slots: Vec<(Slot, MoveId)>,

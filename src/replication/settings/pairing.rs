@@ -37,6 +37,7 @@ pub(in crate::replication) struct PairReport {
     lag_ms: u64,
     is_whole: bool,
     copied_slots: u64,
+    source_groups: usize,
     key_count: u64,
     reached: Option<Promotion>,
 }
@@ -126,6 +127,7 @@ impl ClusterSettings {
                 lag_ms: if pair.mode.is_standby() { lag_ms.try_into().unwrap_or(0) } else { 0 },
                 is_whole: !group.lacks_snapshot(),
                 copied_slots: pair.copied_slots,
+                source_groups: pair.tracks.len(),
                 key_count: group.keyspace().counters().keys,
                 reached: topology.pairing().open_promotion().filter(|promotion| pair.has_reached(*promotion)),
             }
@@ -178,6 +180,7 @@ fn worst_link(pairing: &Pairing, reports: &[PairReport]) -> Option<StandbyStatus
         lag_ms: groups().map(|report| report.lag_ms).max().unwrap_or(0),
         is_whole: groups().all(|report| report.is_whole),
         copied_slots: groups().map(|report| report.copied_slots).sum(),
+        source_groups: groups().map(|report| report.source_groups).max().unwrap_or(0),
         trouble: notes().find_map(|report| report.note.trouble.clone()),
     })
 }

@@ -59,6 +59,8 @@ pub(crate) struct Answer {
     pub next_group: GroupId,
     /// The promotion for which the source refuses writes. Its functions and indexes are final then.
     pub seal: Option<Promotion>,
+    /// The promotion for which the source is sealed, or will be once its slot moves have ended.
+    pub promised_seal: Option<Promotion>,
     pub definitions_version: u64,
     /// For `Hello`.
     pub hash_secret: Option<[u64; 4]>,
@@ -109,6 +111,10 @@ pub(crate) enum SourceRefusal {
     Reset,
     #[error("this cluster is a standby itself; see `kvorum cluster follow`")]
     Standby,
+    #[error(
+        "this cluster was promoted by force and takes writes too; run `kvorum cluster follow --discard` at one side"
+    )]
+    Forced,
     #[error("the source's meta group has not confirmed the change ({0})")]
     Unconfirmed(String),
 }

@@ -55,16 +55,17 @@ impl Supply {
         let topology = self.replicas.newest_topology();
         check(&topology, expected, &call)?;
         let (definitions_version, role) = (topology.definitions_version(), &topology.pairing().role);
+        if matches!(call, Call::GiveWay(..)) && *role == Role::Primary {
+            return Err(SourceRefusal::Forced);
+        }
+        let promised_seal = if let Role::Sealed(promotion) = role { Some(*promotion) } else { None };
         let has_news = matches!(call, Call::Definitions(known) if known < definitions_version);
         let answer = Answer {
             lineage: topology.lineage(),
             groups: topology.groups().keys().copied().collect(),
             next_group: topology.next_group(),
-            seal: if let (Role::Sealed(promotion), true) = (role, topology.is_read_only()) {
-                Some(*promotion)
-            } else {
-                None
-            },
+            seal: promised_seal.filter(|_| topology.is_read_only()),
+            promised_seal,
             definitions_version,
             hash_secret: matches!(call, Call::Hello).then(|| topology.hash_secret()),
             definitions: has_news.then(|| Box::new(topology.definitions())),
