@@ -121,7 +121,7 @@ pub(crate) enum SourceRefusal {
 
 impl Request {
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(self, 0)
     }
 
     pub(super) fn decode(bytes: &[u8], own: u16) -> Result<Self, SourceRefusal> {
@@ -134,7 +134,7 @@ impl Request {
 
 impl Answer {
     pub(super) fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(self, self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
@@ -142,8 +142,10 @@ impl Answer {
     }
 }
 
-fn encode(message: &impl Serialize) -> Vec<u8> {
-    let mut bytes = postcard::to_stdvec(&([0_u8; 4], message)).expect("numbers and texts encode");
+/// Leaves room for the labels beside `piece_bytes`, so that a large buffer does not double.
+fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
+    let buffer = Vec::with_capacity(piece_bytes + piece_bytes / 32 + 512);
+    let mut bytes = postcard::to_io(&([0_u8; 4], message), buffer).expect("numbers and texts encode");
     let checksum = crc32fast::hash(&bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
     bytes

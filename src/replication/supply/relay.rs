@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
 
-use super::messages::{Answer, Call, GroupCall, Piece, Request, SourceRefusal};
+use super::messages::{Answer, Call, GroupCall, Label, Piece, Request, SourceRefusal};
 use super::parcels::{Order, Supply};
 use crate::cluster::{GroupId, Lineage, NodeId, Pairing, Role, STANDBY_LEVEL, Topology};
 use crate::group::SupplyError;
@@ -17,6 +16,9 @@ use crate::slot::{SLOT_COUNT, SlotSet};
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const GATHER_TIME_MAX: Duration = Duration::from_millis(500);
+const FETCHED_BYTES_MAX: usize = 2 << 20;
+/// The joined pieces, the encoded answer and the reply.
+const ANSWER_COPIES: u64 = 3;
 const CALLS_AT_ONCE: usize = 8;
 const PIECE_BYTES_MIN: usize = 1 << 10;
 /// Long enough to read the largest entry from a disk. A call ends sooner when its group has another leader.
@@ -118,19 +120,27 @@ impl Supply {
     /// Joins pieces up to the order's size, since each round trip to the standby is long.
     async fn gather(&self, node: NodeId, order: Order) -> Result<Piece, SupplyError> {
         let (Order::Begin { bytes_max, .. } | Order::Continue { bytes_max, .. }) = order;
-        // An extract ends with the entry that exceeds its size.
-        let (bytes_max, began) = (bytes_max + bytes_max / 2, Instant::now());
-        let Piece { label, bytes, mut rest } = self.order_from(node, order).await?;
-        let (mut bytes, mut grant) = (BytesMut::from(bytes), Grant::new(self.replicas.ledger(), Part::Transfers));
+        let (began, Piece { label, bytes, mut rest }) = (Instant::now(), self.order_from(node, order).await?);
+        let bytes_max = match label {
+            // An extract ends with the entry that exceeds its size.
+            Label::Entries { total_bytes, .. } => total_bytes.min(bytes_max + bytes_max / 2),
+            Label::Track(_) | Label::Copy(_) | Label::Continued => bytes_max.min(FETCHED_BYTES_MAX),
+        };
+        let mut grant = Grant::new(self.replicas.ledger(), Part::Transfers);
+        if rest.is_none() || bytes.len() >= bytes_max || !grant.try_resize(ANSWER_COPIES * bytes_max as u64) {
+            return Ok(Piece { label, bytes, rest });
+        }
+        let mut bytes = Vec::from(bytes);
+        bytes.reserve_exact(bytes_max - bytes.len());
         while let Some(id) =
             rest.map(|rest| rest.id).filter(|_| bytes.len() < bytes_max && began.elapsed() < GATHER_TIME_MAX)
         {
             let next = self.order_from(node, Order::Continue { id, bytes_max: bytes_max - bytes.len() }).await?;
             bytes.extend_from_slice(&next.bytes);
-            grant.record(bytes.capacity() as u64);
+
             rest = next.rest;
         }
-        Ok(Piece { label, bytes: bytes.freeze(), rest })
+        Ok(Piece { label, bytes: bytes.into(), rest })
     }
 
     async fn order_from(&self, node: NodeId, order: Order) -> Result<Piece, SupplyError> {
