@@ -133,7 +133,7 @@ impl<'a> Side<'a> {
 
     pub fn forget_standby(mut self) -> Result<String, String> {
         self.order(&["STANDBY", "FORGET"])?;
-        Ok("Unless it is sealed, this cluster keeps no log for a standby until one connects.\n".to_owned())
+        Ok("This cluster keeps no log for a standby until one connects.\n".to_owned())
     }
 
     /// § Two regions may use the same host names, so a member's address can lead to the other cluster.

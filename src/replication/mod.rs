@@ -11,6 +11,7 @@
 //! | `peers` | links to other nodes, and their news |
 //! | `meta` | proposals to the meta group; changes of a group's voters |
 //! | `settings` | cluster-wide parameters, users, libraries, search indexes, the cluster key, following a Redis |
+//! | `supply` | entries and copies for a standby |
 //! | `reports` | status, stalls, slot loads, memory reports |
 //! | `moves` | moving slots, leaderships and replicas |
 //! | `members` | nodes that join, leave, move or come back |

@@ -13,7 +13,7 @@
 //! | `large`, `rebuild` | loading a large value in pieces |
 //! | `time_series` | loading time series, and the compaction rules that cannot be kept |
 //! | `dump` | an RDB file on disk, read with a progress bar |
-//! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
+//! | `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
 //! | `layout` | the nodes and shards of a Redis Cluster that is followed |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
 //! | `target` | sending commands to a cluster through redirections and failovers |
