@@ -8,6 +8,7 @@
 //! Layer 0: nothing here reads a file or a clock; callers bring the text.
 
 mod checks;
+mod derived;
 mod directives;
 mod environment;
 mod keyspace_events;

@@ -2,9 +2,8 @@
 //! the TOML file and, in capitals after `KVORUM_`, the environment variable. A new setting is one field here and one
 //! entry in `conf/kvorum.toml`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
 
@@ -17,7 +16,6 @@ use super::units::{
     Storage, Supervised, YesNo, is_wildcard, normalized_host, percentiles,
 };
 
-const REPLICAS_DEFAULT: u32 = 3;
 pub(super) const REPLICAS_MAX: u32 = 7;
 pub(super) const PEER_PORT_OFFSET: u16 = 10_000;
 pub(super) const HTTP_PORT_OFFSET: u16 = 1_000;
@@ -472,180 +470,5 @@ impl Default for Config {
         super::load(&[], &|_| None, &|_| unreachable!("no --config flag was given"))
             .expect("the defaults are valid, which a test asserts")
             .config
-    }
-}
-
-impl Config {
-    pub(crate) fn spill_directory(&self) -> &PathBuf {
-        self.spill_dir.as_ref().unwrap_or(&self.data_dir)
-    }
-
-    pub fn peer_port(&self) -> u16 {
-        self.peer_port.unwrap_or_else(|| self.port_above(PEER_PORT_OFFSET))
-    }
-
-    /// The default of another port, which is off if the client port is.
-    fn port_above(&self, offset: u16) -> u16 {
-        if self.is_socket_only() { 0 } else { self.port.saturating_add(offset) }
-    }
-
-    /// `port 0`: clients come through the Unix socket, and the node can have no peers.
-    pub(crate) fn is_socket_only(&self) -> bool {
-        self.port == 0 && self.unixsocket.is_some()
-    }
-
-    /// The last value of one of `parameters`.
-    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
-        self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
-    }
-
-    /// The host and the port of the Redis to follow, with a space between them.
-    pub(crate) fn replica_of(&self) -> Option<&str> {
-        self.parameter("replicaof").filter(|words| !words.is_empty())
-    }
-
-    /// Whether the node's data is to come from a running Redis or Kvorum.
-    pub(crate) fn names_source(&self) -> bool {
-        self.replica_of().is_some() || !self.standby_of.0.is_empty()
-    }
-
-    /// The port that other nodes are told to connect to.
-    pub fn announced_peer_port(&self) -> u16 {
-        self.announce_peer_port.unwrap_or_else(|| self.peer_port())
-    }
-
-    /// The sockets to open for one port: the --bind addresses, without repeats and without those that a wildcard
-    /// covers.
-    pub fn listen_addresses(&self, port: u16) -> Vec<SocketAddr> {
-        let mut addresses = Vec::new();
-        if port == 0 && self.is_socket_only() {
-            return addresses;
-        }
-        for host in &self.bind {
-            let wildcard = self.bind.iter().find(|other| other.is_unspecified() && other.is_ipv4() == host.is_ipv4());
-            let address = SocketAddr::new(*wildcard.unwrap_or(host), port);
-            if !addresses.contains(&address) {
-                addresses.push(address);
-            }
-        }
-        addresses
-    }
-
-    /// `None` when the HTTP server is off.
-    pub fn http_port(&self) -> Option<u16> {
-        let port = self.http_port.unwrap_or_else(|| self.port_above(HTTP_PORT_OFFSET));
-        (port != 0).then_some(port)
-    }
-
-    /// What others are told: --announce-host; else the one entry of --initial-cluster that has our port, if only one
-    /// has; else the first --bind address, unless that is a wildcard; else a loopback address.
-    pub fn announce(&self) -> HostPort {
-        let host = self.named_host().or_else(|| self.bound_host().map(|host| host.to_string()));
-        HostPort { host: host.unwrap_or_else(|| self.local_host().to_string()), port: self.announced_port() }
-    }
-
-    /// The address that a restarted member announces, if the others know it by the host `registered`. That is
-    /// --announce-host or its entry in --initial-cluster, if given. Otherwise it is `registered`, unless --bind puts
-    /// the node elsewhere. § A restart with fewer flags must not make the node unreachable for the others.
-    pub fn announce_again(&self, registered: &str) -> HostPort {
-        let ip = registered.parse::<IpAddr>().ok();
-        let was_loopback = ip.is_some_and(|ip| ip.is_loopback());
-        let is_wide = self.bind.iter().any(IpAddr::is_unspecified);
-        // A name was given once, and by no --bind.
-        let kept = is_wide || ip.is_none_or(|ip| !was_loopback && self.bind.contains(&ip));
-        // The loopback address is the default, and no way to a node that was elsewhere.
-        let moved = || self.bound_host().filter(|bound| !kept && (was_loopback || !bound.is_loopback()));
-        let host = self.named_host().or_else(|| moved().map(|host| host.to_string()));
-        HostPort { host: host.unwrap_or_else(|| registered.to_string()), port: self.announced_port() }
-    }
-
-    /// An address at which a client on this machine reaches the node: a loopback address if the node listens on one.
-    pub fn local_host(&self) -> IpAddr {
-        let reached = self.bind.iter().map(|host| match host {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-            other => *other,
-        });
-        reached.min_by_key(|host| (!host.is_loopback(), host.is_ipv6())).unwrap_or(Ipv4Addr::LOCALHOST.into())
-    }
-
-    /// Clients from elsewhere are refused, and there are no others.
-    pub fn serves_nobody(&self) -> bool {
-        let has_loopback = self.bind.iter().any(|host| host.is_loopback() || host.is_unspecified());
-        let has_users = self.aclfile.is_some() || !self.users.is_empty();
-        self.protected_mode.is_yes() && self.requirepass.0.is_empty() && !has_users && !has_loopback
-    }
-
-    /// No flag says at which address others reach this node.
-    pub fn has_no_address(&self) -> bool {
-        self.named_host().is_none() && self.bound_host().is_none()
-    }
-
-    fn announced_port(&self) -> u16 {
-        self.announce_port.unwrap_or(self.port)
-    }
-
-    /// True if the node is to found a cluster with other nodes, or to join one.
-    pub(crate) fn names_peers(&self) -> bool {
-        self.initial_cluster.len() > 1 || !self.join.is_empty()
-    }
-
-    pub(crate) fn named_host(&self) -> Option<String> {
-        let mut ours = self.initial_cluster.iter().filter(|address| address.port == self.announced_port());
-        let listed = match (ours.next(), ours.next()) {
-            (Some(only), None) => Some(only.host.clone()),
-            (None, _) | (Some(_), Some(_)) => None,
-        };
-        self.announce_host.clone().or(listed)
-    }
-
-    fn bound_host(&self) -> Option<IpAddr> {
-        self.bind.iter().find(|address| !address.is_unspecified()).copied()
-    }
-
-    /// Copies of each key in a new cluster.
-    pub fn replica_count(&self) -> u32 {
-        self.replicas.unwrap_or(REPLICAS_DEFAULT)
-    }
-
-    /// The storage of a new cluster.
-    pub fn founding_storage(&self) -> Storage {
-        self.storage.unwrap_or(if self.turns_persistence_off { Storage::Memory } else { Storage::Disk })
-    }
-
-    /// Data groups of a new cluster: --groups, else one for each founding node.
-    pub fn group_count(&self) -> u32 {
-        self.groups.unwrap_or_else(|| u32::try_from(self.initial_cluster.len().max(1)).unwrap_or(u32::MAX))
-    }
-
-    pub fn thread_count(&self) -> usize {
-        match self.threads {
-            0 => std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 16)),
-            count => count as usize,
-        }
-    }
-
-    pub fn heartbeat(&self) -> Duration {
-        Duration::from_millis(self.heartbeat_ms)
-    }
-
-    pub fn election_timeout_max(&self) -> Duration {
-        Duration::from_millis(self.election_timeout_max_ms)
-    }
-
-    /// How long a request may wait for a leader to be known.
-    pub fn park_time_max(&self) -> Duration {
-        Duration::from_millis(match self.park_ms_max {
-            0 => 4 * self.election_timeout_max_ms,
-            ms => ms,
-        })
-    }
-
-    pub fn node_down_after(&self) -> Duration {
-        Duration::from_secs(u64::from(self.node_down_after))
-    }
-
-    pub fn shutdown_time_max(&self) -> Duration {
-        Duration::from_secs(u64::from(self.shutdown_timeout))
     }
 }
