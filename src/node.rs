@@ -174,6 +174,7 @@ async fn serve(
     let Some((log, file, topology, open_port)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;
     parameters.show_storage(topology.storage());
+    parameters.show_spread(topology.spread().prefixes());
     let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);

@@ -29,5 +29,5 @@ pub mod random;
 mod rdb;
 #[path = "../../src/search/mod.rs"]
 mod search;
-#[path = "../../src/slot.rs"]
+#[path = "../../src/slot/mod.rs"]
 pub mod slot;

@@ -20,15 +20,16 @@ use crate::bootstrap::calls::{Answer, Caller, NOT_KVORUM};
 use crate::bootstrap::early_answers::EarlyAnswers;
 use crate::bootstrap::early_port::{EarlyPort, OpenPort};
 use crate::bootstrap::join_failure::JoinFailure;
-use crate::bootstrap::join_requirements::{ASK_TERMS, check_terms};
+use crate::bootstrap::join_requirements::{ASK_TERMS, check_spread, check_terms};
 use crate::bootstrap::settings::FormationConfig;
 use crate::cluster::{
-    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyState,
-    MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
+    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyHashing,
+    KeyState, MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
 };
 use crate::collections::{CollectTree, SortedMap};
 use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
 use crate::random;
+use crate::slot::Spread;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// A probe takes up to two connections, each with four round trips.
@@ -128,10 +129,11 @@ async fn drive(
             file.update_topology(&topology)?;
             return Ok(Formed { topology });
         }
-        let (seed, lack) = draw_seed(config);
+        let (seed, spread, lack) = draw_seed(config);
         let mut action = node.step(&probes, seed);
         if let Action::Found(plan) = &mut action {
             plan.set_level(level);
+            plan.set_spread(&spread, config.groups);
             zones.set(node.node, &config.zone);
             plan.spread_over(&zones);
             keys.extend((level >= KEY_LEVEL).then(|| (plan.cluster_id(), ClusterKey(random::draw()))));
@@ -238,14 +240,16 @@ fn founded<'a>(node: &'a FormingNode, probes: &BTreeMap<Address, Probe>) -> Opti
 }
 
 /// Also says why no cluster may be founded with it yet, if that is so.
-fn draw_seed(config: &FormationConfig) -> (PlanSeed, Option<String>) {
+fn draw_seed(config: &FormationConfig) -> (PlanSeed, Spread, Option<String>) {
     let bytes: [u8; 32] = random::draw();
     let mut hash_secret = [0; 4];
     for (word, chunk) in hash_secret.iter_mut().zip(bytes.chunks(8)) {
         *word = u64::from_le_bytes(chunk.try_into().expect("chunks of eight"));
     }
-    let given = config.hash_secret.as_ref().map_or(Ok(hash_secret), |secret| secret.borrow().clone());
-    (PlanSeed { cluster_id: ClusterId::random(), hash_secret: given.clone().unwrap_or(hash_secret) }, given.err())
+    let own = KeyHashing { secret: hash_secret, spread: config.spread.spread.clone() };
+    let inherited = config.inherited.as_ref().map(|inherited| inherited.borrow().clone());
+    let KeyHashing { secret, spread } = inherited.clone().and_then(Result::ok).unwrap_or(own);
+    (PlanSeed { cluster_id: ClusterId::random(), hash_secret: secret }, spread, inherited.and_then(Result::err))
 }
 
 /// A forming node's answer: the probe, the highest feature level that the node knows, and its zone. Release 0.1 sends
@@ -364,6 +368,7 @@ pub(crate) async fn join(
     let mut op = op.clone();
     if let MetaOp::Join { settings, .. } = &mut op {
         let terms = ask(&ASK_TERMS).await?.body.map_err(JoinFailure::Later)?;
+        check_spread(&terms, &config.spread).map_err(JoinFailure::Refused)?;
         *settings =
             check_terms(&terms, *settings, config.storage, config.election_timeout).map_err(JoinFailure::Refused)?;
     }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Settings, WantedSettings};
+use crate::cluster::{Settings, WantedSettings, WantedSpread};
 use crate::config::Storage;
 use crate::raft::{check_level, lease_objection};
+use crate::slot::Spread;
 
 /// The request for the terms, which any member answers at its client port.
 pub const ASK_TERMS: [&[u8]; 1] = [b"TERMS"];
@@ -28,6 +29,10 @@ pub struct Terms {
 impl Terms {
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(&(self, self.is_group_count_set)).expect("numbers encode")
+    }
+
+    pub(crate) fn encode_with(&self, spread: &Spread) -> Vec<u8> {
+        postcard::to_extend(spread, self.encode()).expect("texts encode")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
@@ -52,4 +57,10 @@ pub fn check_terms(
     wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
     let own = u32::try_from(election_timeout.as_millis()).unwrap_or(u32::MAX);
     terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)
+}
+
+/// Like [`check_terms`], for the prefixes that follow the terms from release 0.5 on.
+pub(crate) fn check_spread(terms: &[u8], wanted: &WantedSpread) -> Result<(), String> {
+    let fixed = postcard::from_bytes::<(Terms, bool, Spread)>(terms).map(|(_, _, spread)| spread);
+    wanted.check(&fixed.unwrap_or_default(), "the cluster")
 }

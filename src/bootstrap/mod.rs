@@ -20,6 +20,7 @@ pub(crate) use early_port::{EarlyClient, OpenPort};
 pub use formation::{FormationError, Formed, Newcomer, form};
 pub(crate) use formation::{Reporter, demands_password, form_keeping_port};
 pub(crate) use join_failure::JoinFailure;
+pub(crate) use join_requirements::check_spread;
 pub use join_requirements::{ASK_TERMS, Terms, check_terms};
 pub(crate) use proxy_join::{ProxyRequest, ProxyWelcome, join_as_proxy};
 pub use settings::FormationConfig;

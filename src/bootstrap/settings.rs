@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::bootstrap::calls::Caller;
-use crate::cluster::{Intent, KeyState, NodeInfo, Purpose};
+use crate::cluster::{Intent, KeyHashing, KeyState, NodeInfo, Purpose, WantedSpread};
 use crate::config::{Secret, Storage};
 use crate::tls::Tls;
 
@@ -29,8 +29,9 @@ pub struct FormationConfig {
     /// Receives a description of what this node is waiting for.
     pub waits: watch::Sender<String>,
     pub tls: Tls,
-    /// A standby is founded with its source's secret. The error says why that is not known yet.
-    pub(crate) hash_secret: Option<watch::Receiver<Result<[u64; 4], String>>>,
+    pub(crate) spread: WantedSpread,
+    /// What a standby takes from its source. The error says why that is not known yet.
+    pub(crate) inherited: Option<watch::Receiver<Result<KeyHashing, String>>>,
 }
 
 impl FormationConfig {

@@ -322,7 +322,8 @@ impl Topology {
         groups.sort_by_cached_key(|group| {
             (counts.get(group).map_or(0, |count| plenty.min(*count)), self.leader_kind(*group))
         });
-        groups.into_iter().take(many).collect_tree()
+        // The home keys may be too many and too busy for a move.
+        groups.into_iter().filter(|group| Some(*group) != self.home_group()).take(many).collect_tree()
     }
 
     fn leader_kind(&self, group: GroupId) -> LeaderKind {

@@ -119,10 +119,10 @@ impl Topology {
     ///
     /// § The automatic count does not rise while a member runs with `--cluster-enabled no`. Its clients are not
     /// cluster-aware, and a second group would break their commands across slots. A node that is given up gets its
-    /// group when it returns.
+    /// group when it returns. With `--spread`, no command depends on the number of groups.
     pub fn missing_groups(&self) -> usize {
         let lost = match self.group_count() {
-            GroupCount::Auto if !self.plain_nodes().is_empty() => return 0,
+            GroupCount::Auto if !self.plain_nodes().is_empty() && self.spread.is_empty() => return 0,
             GroupCount::Auto => self.staying().filter(|node| self.is_given_up(*node)).count(),
             GroupCount::Fixed(_) => 0,
         };

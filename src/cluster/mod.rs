@@ -39,6 +39,7 @@ mod proxies;
 mod receivers;
 mod route;
 mod settings;
+mod spread;
 mod status;
 mod topology;
 mod users;
@@ -88,6 +89,7 @@ pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, 
 pub(crate) use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
 pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
+pub(crate) use spread::{KeyHashing, WantedSpread};
 pub use status::{
     ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
     ProxyStatus, ReplicaStatus,

@@ -15,7 +15,7 @@ use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::collections::CollectTree;
 use crate::planted::{self, Bug};
-use crate::slot::SLOT_COUNT;
+use crate::slot::{SLOT_COUNT, Spread};
 
 /// The most replicas of one group. A Raft commit waits for a majority of them.
 pub const REPLICA_COUNT_MAX: u32 = 7;
@@ -85,10 +85,15 @@ impl Intent {
     pub fn difference(&self, theirs: &Self, address: &Address) -> String {
         let number = |value: Option<u32>, unset: &str| value.map_or(unset.to_owned(), |value| value.to_string());
         let (ours, other) = (&self.settings, &theirs.settings);
+        let spread = |wanted: &WantedSettings| match wanted.has_spread() {
+            true => format!("has prefixes with checksum {:08x}", wanted.hash_check as u32),
+            false => "unset".to_owned(),
+        };
         let settings = [
             ("groups", number(ours.groups, "one per node"), number(other.groups, "one per node")),
             ("replicas", number(ours.replicas, "unset"), number(other.replicas, "unset")),
             match ours.storage() == other.storage() {
+                true if ours.has_spread() || other.has_spread() => ("spread", spread(ours), spread(other)),
                 true => ("hash check", format!("{:016x}", ours.hash_check), format!("{:016x}", other.hash_check)),
                 false => ("storage", ours.storage().to_string(), other.storage().to_string()),
             },
@@ -130,7 +135,7 @@ impl FoundingPlan {
         members: &BTreeMap<Address, Founder>,
         seed: PlanSeed,
     ) -> Result<Self, PlanError> {
-        let topology = lay_out(&intent, members, seed, &Zones::default())?;
+        let topology = lay_out(intent.settings()?, members, seed, &Zones::default())?;
         let members = members.iter().map(|(address, member)| (address.clone(), member.node)).collect_tree();
         let plan = Self { number, founder, intent, members, topology };
         plan.validate()?;
@@ -145,14 +150,30 @@ impl FoundingPlan {
     /// Lays the cluster out again, with its voters spread over these zones. The plan does not hold the zones: each node
     /// logs its own once the cluster runs.
     pub(crate) fn spread_over(&mut self, zones: &Zones) {
-        let Topology { cluster_id, hash_secret, level, ref nodes, .. } = self.topology;
-        if nodes.keys().any(|node| zones.of(*node).is_none()) {
+        if self.topology.nodes.keys().all(|node| zones.of(*node).is_some()) {
+            self.lay_out_again(zones);
+        }
+    }
+
+    /// Gives the cluster its prefixes, and `--groups` in place of plain mode's default of one group. A standby learns
+    /// its prefixes from its source, so the intent may not reflect them.
+    pub(crate) fn set_spread(&mut self, spread: &Spread, groups: Option<u32>) {
+        if spread.is_empty() {
             return;
         }
+        let settings = &mut self.topology.settings;
+        (settings.hash_check, settings.groups) = (Settings::hash_check_with(settings.storage(), spread), groups);
+        self.topology.spread = spread.clone();
+        self.lay_out_again(&Zones::default());
+    }
+
+    fn lay_out_again(&mut self, zones: &Zones) {
+        let Topology { cluster_id, hash_secret, level, settings, ref spread, ref nodes, .. } = self.topology;
         let founder = |node: &NodeId| Founder { node: *node, info: nodes[node].clone() };
         let members = self.members.iter().map(|(address, node)| (address.clone(), founder(node))).collect_tree();
-        let topology = lay_out(&self.intent, &members, PlanSeed { cluster_id, hash_secret }, zones);
-        self.topology = Topology { level, ..topology.expect("these members were laid out before") };
+        let topology = lay_out(settings, &members, PlanSeed { cluster_id, hash_secret }, zones);
+        self.topology =
+            Topology { level, spread: spread.clone(), ..topology.expect("these members were laid out before") };
     }
 
     pub fn number(&self) -> u64 {
@@ -220,12 +241,11 @@ impl FoundingPlan {
 ///
 /// With zones, the order takes one node from each zone in turn, and a group skips nodes to stay spread over the zones.
 fn lay_out(
-    intent: &Intent,
+    settings: Settings,
     members: &BTreeMap<Address, Founder>,
     seed: PlanSeed,
     zones: &Zones,
 ) -> Result<Topology, PlanError> {
-    let settings = intent.settings()?;
     let order = zones.interleave(members.values().map(|member| member.node));
     if order.is_empty() {
         return Err(PlanError::Members);
@@ -251,6 +271,7 @@ fn lay_out(
         placed_by_hand: BTreeMap::new(),
         evening_asked: 0,
         level: FIRST_LEVEL,
+        spread: Spread::default(),
         config: ClusterConfig::default(),
         libraries: std::sync::Arc::default(),
         users: std::sync::Arc::default(),

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Storage;
+use crate::slot::Spread;
 
 /// The cluster's own settings, part of the topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -17,7 +18,7 @@ pub struct Settings {
     pub replicas: u32,
     /// Release 0.1 stored its ahash of a test vector here, and refuses to start or to admit a node with another value.
     /// Later releases accept any value, and found a cluster with the value that [`Settings::hash_check_for`] gives for
-    /// its storage.
+    /// its storage. With `--spread`, it is a mark of the storage and the checksum of the prefixes.
     pub hash_check: u64,
 }
 
@@ -43,6 +44,20 @@ impl Settings {
     /// § Marks a cluster with `--storage memory`. Release 0.1 would run such a cluster's replicas from disk, so this
     /// value keeps it from founding or joining the cluster.
     const MEMORY_CHECK: u64 = u64::from_be_bytes(*b"KVMEMORY");
+
+    /// The upper half of `hash_check` with `--spread`.
+    const SPREAD_ON_DISK: u32 = u32::from_be_bytes(*b"KVSD");
+    const SPREAD_IN_MEMORY: u32 = u32::from_be_bytes(*b"KVSM");
+
+    /// § Founding nodes compare this value, so they agree on the prefixes, and none runs an earlier release.
+    pub(crate) fn hash_check_with(storage: Storage, spread: &Spread) -> u64 {
+        let mark = if storage == Storage::Disk { Self::SPREAD_ON_DISK } else { Self::SPREAD_IN_MEMORY };
+        if spread.is_empty() {
+            Self::hash_check_for(storage)
+        } else {
+            u64::from(mark) << 32 | u64::from(spread.checksum())
+        }
+    }
 
     pub fn hash_check_for(storage: Storage) -> u64 {
         match storage {
@@ -73,7 +88,13 @@ impl Settings {
 
 impl WantedSettings {
     pub fn storage(&self) -> Storage {
-        if self.hash_check == Settings::MEMORY_CHECK { Storage::Memory } else { Storage::Disk }
+        let is_memory =
+            self.hash_check == Settings::MEMORY_CHECK || self.hash_check >> 32 == u64::from(Settings::SPREAD_IN_MEMORY);
+        if is_memory { Storage::Memory } else { Storage::Disk }
+    }
+
+    pub(super) fn has_spread(&self) -> bool {
+        [Settings::SPREAD_ON_DISK, Settings::SPREAD_IN_MEMORY].map(u64::from).contains(&(self.hash_check >> 32))
     }
 
     /// The same settings with the cluster's `hash_check`.

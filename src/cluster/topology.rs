@@ -19,7 +19,7 @@ use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
 use crate::collections::CollectTree;
-use crate::slot::{SLOT_COUNT, Slot};
+use crate::slot::{SLOT_COUNT, Slot, Spread};
 
 /// The most voters that the meta group has. More would slow its commits without a useful gain in fault tolerance.
 pub const META_VOTER_COUNT_MAX: usize = 5;
@@ -80,6 +80,7 @@ pub(crate) const LATEST_LEVEL: u16 = 5;
 /// The cluster's replicated map of slots, groups, replicas and nodes. A `Topology` always belongs to a founded cluster;
 /// a node that is not in a cluster yet holds `None`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Topology {
     pub(super) cluster_id: ClusterId,
     pub(super) epoch: Epoch,
@@ -114,6 +115,9 @@ pub struct Topology {
     pub(super) evening_asked: u64,
     /// The feature level; see `MetaOp::RaiseLevel`.
     pub(super) level: u16,
+    /// Follows the fields above, if it is in use; see `spread.rs`.
+    #[serde(skip)]
+    pub(super) spread: Spread,
     /// Encoded separately from the fields above; see `encode_trailer`.
     #[serde(skip)]
     pub(super) config: ClusterConfig,

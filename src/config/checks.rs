@@ -9,6 +9,9 @@ const RTT_MS_ALLOWED: u64 = 50;
 const TICK_OF_HEARTBEAT: (u64, u64) = (13, 64);
 /// In one list of addresses.
 const ADDRESS_COUNT_MAX: usize = 256;
+/// Of `spread`.
+const PREFIX_COUNT_MAX: usize = 64;
+const PREFIX_BYTES_MAX: usize = 256;
 
 impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
@@ -40,6 +43,12 @@ impl Config {
         self.check_ports()?;
         self.check_sentinel()?;
         self.check_sizes()?;
+        check_prefixes(&self.spread).map_err(|reason| format!("spread: {reason}"))?;
+        if self.cluster_enabled && !self.spread.is_empty() {
+            return Err(
+                "spread: in cluster mode, clients compute each key's slot themselves; give cluster-enabled no".into()
+            );
+        }
         self.check_history(self.storage.unwrap_or_default())?;
         self.check_cluster(1 + usize::from(self.names_peers()), self.replicas.unwrap_or(REPLICAS_MAX))?;
         if self.bind.is_empty() || self.bind.len() > 16 {
@@ -163,4 +172,21 @@ fn check_addresses(setting: &str, listed: &[HostPort]) -> Result<(), String> {
         Some(pair) => Err(format!("{setting}: {} is listed twice", pair[0])),
         None => Ok(()),
     }
+}
+
+fn check_prefixes(prefixes: &[String]) -> Result<(), String> {
+    if prefixes.len() > PREFIX_COUNT_MAX || prefixes.iter().any(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
+        return Err(format!("give at most {PREFIX_COUNT_MAX} prefixes of at most {PREFIX_BYTES_MAX} bytes"));
+    }
+    prefixes.iter().try_for_each(|prefix| {
+        if prefix.is_empty() {
+            Err("an empty prefix would leave no key at home; to spread all keys, give only groups".to_owned())
+        } else if prefix.contains('*') {
+            Err(format!("{prefix:?} is a pattern; give only the beginning of the keys, without *"))
+        } else if prefix.contains(|letter: char| letter.is_whitespace() || letter.is_control() || letter == ',') {
+            Err(format!("{prefix:?} has a space, a comma or a control character; give a shorter prefix"))
+        } else {
+            Ok(())
+        }
+    })
 }

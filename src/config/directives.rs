@@ -86,7 +86,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          tls-ca-cert-file tls-ca-cert-dir tls-auth-clients tls-client-cert-file tls-client-key-file availability-zone",
         Rule::Same,
     ),
-    ("bind latency-tracking-info-percentiles initial-cluster join tls-protocols", Rule::List),
+    ("bind latency-tracking-info-percentiles initial-cluster join spread tls-protocols", Rule::List),
     ("loglevel", Rule::Renamed("log-level")),
     ("io-threads", Rule::Renamed("threads")),
     ("cluster-announce-ip", Rule::Renamed("announce-host")),

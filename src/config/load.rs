@@ -149,7 +149,10 @@ pub(crate) fn load_unchecked(
     let directory_in_file = layered.iter().rev().find_map(|flag| flag.strip_prefix("--data-dir=").map(PathBuf::from));
     let from_environment = environment_flags(environment)?;
     let overriding = given_in(&matches_of(&from_environment, flags)?);
-    layered.extend(from_environment);
+    // The prefixes of one source add up, and replace those of weaker sources.
+    let is_spread = |flag: &String| flag.starts_with("--spread=");
+    layered.retain(|flag| !is_spread(flag) || !overriding.contains("spread"));
+    layered.extend(from_environment.into_iter().filter(|flag| !is_spread(flag) || !flags.iter().any(is_spread)));
     // Several of --bind add up, so those of weaker sources must go.
     let is_bind = |flag: &String| flag.starts_with("--bind=");
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
@@ -353,6 +356,9 @@ pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
     for (key, item) in document.iter() {
         if !names.iter().any(|name| name == key) {
             return Err(unknown_key(key, &names));
+        }
+        if key == "spread" && item.as_array().is_some_and(toml_edit::Array::is_empty) {
+            continue;
         }
         let value = item.as_value().and_then(scalar).ok_or_else(|| format!("{key}: a table is not a value"))?;
         if FREE_TEXT.contains(&key) && !item.as_value().is_some_and(|written| is_verbatim(written, &value)) {

@@ -283,9 +283,14 @@ pub struct Config {
           value_parser = super::zone::parse_zone, help_heading = "Cluster")]
     pub availability_zone: String,
     /// Number of Raft groups that share the slots. Used when the cluster is founded; `kvorum cluster set-groups`
-    /// changes it later [default: one per node, adjusted as nodes join and leave; 1 with --cluster-enabled no].
+    /// changes it later [default: one per node, adjusted as nodes join and leave; 1 in plain mode without --spread].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024), help_heading = "Cluster")]
     pub groups: Option<u32>,
+    /// Spread only keys with these prefixes over the groups, and keep all others together as in one Redis. May be
+    /// repeated. Needs --cluster-enabled no, and is fixed at founding [default: none; a joining node takes the
+    /// cluster's].
+    #[arg(long, value_name = "PREFIX,...", value_delimiter = ',', help_heading = "Cluster")]
+    pub spread: Vec<String>,
     /// How a leader confirms that it is still the leader before it answers a read.
     #[arg(long, value_enum, default_value = "lease", help_heading = "Cluster")]
     pub read_mode: ReadMode,

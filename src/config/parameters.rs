@@ -259,6 +259,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("pidfile", |config| path_text(config.pidfile.as_deref())),
     started_with("daemonize", |config| yes_or_no(config.daemonize)),
     started_with("supervised", |config| config.supervised.to_string()),
+    started_with("spread", |config| config.spread.join(",")),
     started_with("storage", |config| config.founding_storage().to_string()),
     started_with("appendfsync", |config| config.appendfsync.to_string()),
     started_with("cluster-announce-ip", |config| config.announce_host.clone().unwrap_or_default()).or("announce-host"),

@@ -37,7 +37,14 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
     ("it has the cluster's users", &["aclfile", "user"]),
     (
         "it takes the value from the cluster",
-        &["maxmemory", "maxmemory-policy", "maxmemory-samples", "notify-keyspace-events", "election-timeout-"],
+        &[
+            "maxmemory",
+            "maxmemory-policy",
+            "maxmemory-samples",
+            "notify-keyspace-events",
+            "election-timeout-",
+            "spread",
+        ],
     ),
     (
         "it has no replicas",

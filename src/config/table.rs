@@ -141,6 +141,11 @@ impl ConfigTable {
         self.values.lock().extend([("storage", storage.to_string()), ("appendonly", appendonly.to_owned())]);
     }
 
+    /// The same for the cluster's prefixes.
+    pub(crate) fn show_spread(&self, prefixes: &[String]) {
+        self.values.lock().extend([("spread", prefixes.join(","))]);
+    }
+
     /// Sets the memory that a percentage in `maxmemory` refers to. Without it, a percentage means no limit.
     pub fn with_memory_bytes(self, memory_bytes: u64) -> Self {
         self.tunables.store(Arc::new(Tunables::from_values(&self.values.lock(), memory_bytes)));

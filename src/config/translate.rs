@@ -239,8 +239,8 @@ impl<'a> Translator<'a> {
     fn set(&mut self, setting: &str, value: &str) -> Result<(), String> {
         // clap checks the flags of the command line later, and adds its hints.
         let flag = if self.file_depth > 0 { checked_flag(setting, value)? } else { format!("--{setting}={value}") };
-        // Several --bind flags add up, but in a file the last line counts, as for any other setting.
-        if self.file_depth > 0 {
+        // Several --bind flags add up, but in a file the last line counts, as for any setting but spread.
+        if self.file_depth > 0 && setting != "spread" {
             self.translation.unset(setting);
             self.translation.set_in_files.insert(setting.to_owned());
         } else {

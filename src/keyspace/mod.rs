@@ -12,6 +12,7 @@
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `index_marks`, `kept` | what has changed for the search indexes, and the records that they keep |
 //! | `attached` | what a replica derives from its keyspace for reads: the graphs of vector sets |
+//! | `source_flush` | removing the keys that one shard of a Redis Cluster has sent |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `transfer/` | snapshots, backups and slot moves |
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
@@ -40,6 +41,7 @@ mod murmur;
 mod scan;
 mod scratch;
 mod shape;
+mod source_flush;
 mod storage;
 mod store;
 mod terms;

@@ -38,6 +38,12 @@ impl ScanCursor {
         Self((key_slot as u64) << 32 | u64::from(hash))
     }
 
+    /// Whether the scan from `earlier` has begun that cursor's key slot again, and is still in it.
+    pub(crate) fn has_restarted(self, earlier: Self) -> bool {
+        let [own, other] = [self, earlier].map(|cursor| cursor.0 as u32);
+        self.0 >> 32 == earlier.0 >> 32 && own != 0 && other != 0 && (own ^ other) & TAG_MASK != 0
+    }
+
     /// The cursor of a client: `None` when its key slot does not exist.
     fn split(self) -> Option<(usize, u32)> {
         let key_slot = usize::try_from(self.0 >> 32).ok().filter(|key_slot| *key_slot < KEY_SLOT_COUNT)?;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::bootstrap::FormationConfig;
 use crate::cluster::{
-    Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings,
+    Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings, WantedSpread,
 };
 use crate::collections::CollectTree;
 use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
@@ -27,7 +27,7 @@ use crate::raft::{
 };
 use crate::random;
 use crate::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
-use crate::slot::Slot;
+use crate::slot::{Slot, Spread};
 use crate::task::Spawn;
 use crate::tls::Tls;
 
@@ -62,8 +62,10 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         addresses.insert(info.address());
     }
     // Clients that know nothing of clusters use keys of several slots in one command, which takes a single group.
-    let groups = config.groups.or((!config.cluster_enabled).then_some(1));
-    let settings = WantedSettings { groups, replicas, hash_check: Settings::hash_check_for(config.founding_storage()) };
+    let groups = config.groups.or((!config.cluster_enabled && config.spread.is_empty()).then_some(1));
+    let spread = Spread::new(&config.spread);
+    let hash_check = Settings::hash_check_with(config.founding_storage(), &spread);
+    let settings = WantedSettings { groups, replicas, hash_check };
     let password = Some(config.requirepass.clone()).filter(|password| !password.0.is_empty());
     let waits = watch::Sender::new("asking the other nodes".to_owned());
     let election_timeout = config.election_timeout_max();
@@ -80,7 +82,8 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         election_timeout,
         waits,
         tls: Tls::default(),
-        hash_secret: None,
+        spread: WantedSpread { spread, is_cluster_mode: config.cluster_enabled },
+        inherited: None,
     }
 }
 
@@ -138,6 +141,7 @@ pub struct Ground {
 
 pub async fn start_replication(config: &Config, ground: Ground) -> Result<Running, NodeError> {
     let Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
+    topology.spread().put_into_force()?;
     let (hints, hints_received) = mpsc::channel(INBOX_MAX);
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
@@ -291,7 +295,7 @@ pub(super) fn transport_config(
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
         room,
-        settings_fingerprint: groups.unwrap_or(0) << 16 | replicas,
+        settings_fingerprint: (groups.unwrap_or(0) << 16 | replicas) ^ topology.spread().checksum(),
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,
         disk,

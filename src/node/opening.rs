@@ -182,6 +182,7 @@ pub(super) fn check_settings(
     topology: &Topology,
 ) -> Result<(), NodeError> {
     raft::check_level(topology.level())?;
+    formation.spread.check(topology.spread(), "the cluster")?;
     let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
     topology.settings().check_storage(config.storage)?;

@@ -51,6 +51,8 @@ pub(super) async fn serve(
     config.election_timeout_max_ms = welcome.election_timeout_ms.map_or(config.election_timeout_max_ms, u64::from);
     let parameters = Arc::new(parameters_of(&mut config)?);
     parameters.show_storage(welcome.topology.storage());
+    parameters.show_spread(welcome.topology.spread().prefixes());
+    welcome.topology.spread().put_into_force()?;
     let (router, transport) = connect(&config, &formation, welcome, &parameters, workers, &mut background)?;
     let replication = router.replication();
     let mut routing = JoinSet::new();

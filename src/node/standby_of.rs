@@ -1,4 +1,4 @@
-//! Carries out `standby-of`: the cluster is founded with its source's hash secret, and then logs its role.
+//! Carries out `standby-of`: the cluster is founded with its source's secret and prefixes, and then logs its role.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,15 +26,19 @@ pub(super) fn fetch_secret(config: &Config, formation: &mut FormationConfig) -> 
     };
     let (dial, (secret, awaited)) = (dial_by_tcp(config), watch::channel(Err(format!("asking the source at {login}"))));
     let group_count = formation.intent.settings.groups.map_or(formation.intent.addresses.len(), |count| count as usize);
-    formation.hash_secret = Some(awaited);
+    formation.inherited = Some(awaited);
+    let wanted = formation.spread.clone();
     fetching.start(async move {
         while secret.borrow().is_err() {
             let fetched = match introduce(&dial, &login, None).await {
-                Ok(answer) if answer.groups.len() == 1 && group_count > 1 => Err(OrderError::SeveralGroups),
-                Ok(answer) => answer.hash_secret.ok_or(OrderError::Unrelated),
+                Ok(answer) if answer.needs_one_group() && group_count > 1 => Err(OrderError::SeveralGroups),
+                Ok(answer) => answer.hashing.ok_or(OrderError::Unrelated),
                 Err(error) => Err(error.into()),
             };
-            let fetched = fetched.map_err(|error| format!("standby-of: {error}"));
+            let fetched = fetched
+                .map_err(|error| error.to_string())
+                .and_then(|hashing| wanted.check(&hashing.spread, "the source").map(|()| hashing))
+                .map_err(|reason| format!("standby-of: {reason}"));
             if secret.send_replace(fetched.clone()) != fetched
                 && let Err(reason) = fetched
             {

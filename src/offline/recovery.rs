@@ -96,6 +96,7 @@ fn salvage_since(
     let directories = paths.iter().map(|path| Directory::read(path, since, end)).collect::<io::Result<Vec<_>>>()?;
     let mut warnings: Vec<String> = directories.iter().flat_map(|directory| directory.damage.clone()).collect();
     let mut topology = newest_topology(&directories)?;
+    topology.spread().put_into_force()?;
     match until.map(|until| replay_topology(&directories, Some(until))) {
         Some(Some(earlier)) => topology = earlier,
         Some(None) => {

@@ -8,6 +8,7 @@ mod limits;
 mod numbers;
 mod reply;
 mod request;
+mod value_length;
 
 pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
@@ -18,3 +19,4 @@ pub use numbers::double_text;
 pub(crate) use reply::ReplyMeter;
 pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, byte_char};
 pub use request::{AwaitedWord, RequestReader, Requests};
+pub(crate) use value_length::value_length;

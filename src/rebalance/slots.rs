@@ -5,6 +5,7 @@
 //! from the heaviest groups to the lightest, as long as a move lowers the higher of the two groups' weights. A group
 //! that is to be dissolved should carry nothing. Slots that an operator has placed count towards their group's weight
 //! but do not move. The other slots are balanced around them, and around groups that are short of disk space.
+//! With `--spread`, the slot of the home keys stays in the same way.
 //!
 //! Heavy slots move first, if that brings the two groups closer in slot count, bytes and requests, each compared
 //! separately. Moving hundreds of idle slots would balance the total weights too, but would leave the requests where
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{DISSOLVED, DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
 use crate::collections::{CollectTree, SortedMap};
-use crate::slot::{SLOT_COUNT, Slot};
+use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 
 /// A rebalance starts when a group's weight differs from its share by more than this fraction.
 pub const UNEVEN: f64 = 0.1;
@@ -336,7 +337,8 @@ impl<'a> Plan<'a> {
     /// the two groups' weights.
     fn helps(&self, from: GroupId, to: GroupId) -> impl Fn(Slot) -> bool + Copy + '_ {
         let room = self.loads[&from] - self.loads[&to] - ROUNDING;
-        move |slot| !self.topology.is_held(slot) && self.weights.of(slot) < room
+        let home = self.topology.home_group().map(|_| KeySlot::HOME.slot());
+        move |slot| Some(slot) != home && !self.topology.is_held(slot) && self.weights.of(slot) < room
     }
 
     fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {

@@ -425,7 +425,7 @@ impl Replication {
         replicas: Option<u32>,
     ) -> Result<(), String> {
         self.members
-            .check_terms_and_storage_at(address, groups, replicas, None)
+            .check_terms_and_storage_at(address, groups, replicas, None, &Default::default())
             .await
             .map_err(|error| error.to_string())
     }
@@ -438,7 +438,7 @@ impl Replication {
         storage: Option<Storage>,
     ) -> Result<(), String> {
         self.members
-            .check_terms_and_storage_at(address, groups, replicas, storage)
+            .check_terms_and_storage_at(address, groups, replicas, storage, &Default::default())
             .await
             .map_err(|error| error.to_string())
     }

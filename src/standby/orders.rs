@@ -117,16 +117,15 @@ impl Site {
         if link.is_whole && link.state != LinkState::Sync { Ok(link) } else { Err(OrderError::Copying) }
     }
 
-    /// § The two must share the hash secret, on which the order of a large set, and so SPOP, depends.
     async fn meet(&self, topology: &Topology, login: Login) -> Result<Counterpart, OrderError> {
         let (answer, own) = (introduce(&self.dial, &login, None).await?, topology.lineage());
         if answer.lineage.cluster == own.cluster {
             Err(OrderError::Itself)
-        } else if answer.hash_secret != Some(topology.hash_secret()) {
+        } else if answer.hashing != Some(topology.key_hashing()) {
             Err(OrderError::Unrelated)
         } else if answer.lineage.era < own.era {
             Err(OrderError::LowerEra { own: own.era, theirs: answer.lineage.era })
-        } else if answer.groups.len() == 1 && topology.groups().len() > 1 {
+        } else if answer.needs_one_group() && topology.groups().len() > 1 {
             Err(OrderError::SeveralGroups)
         } else {
             Ok(Counterpart { login, lineage: answer.lineage })

@@ -68,7 +68,9 @@ pub fn check(
                 Record::Key(key) if findings.admits(&key) => {
                     key.check().map_err(|error| dump.damaged(&key, error))?;
                     findings.key_count += 1;
-                    lost_rules(&key, target.rule_reach).into_iter().for_each(|rule| findings.note_lost_rule(rule));
+                    lost_rules(&key, target.rule_reach, &target.spread)
+                        .into_iter()
+                        .for_each(|rule| findings.note_lost_rule(rule));
                     if needs_probes {
                         probes.push(key.database, &[b"EXISTS", &key.name]);
                     }

@@ -28,6 +28,7 @@ pub fn import_in_process(
         Err(source) => Err(ClientError::Io { address: address.clone(), source }),
     };
     let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
+    target.spread = topology.spread().clone();
     target.rule_reach = RuleReach::of_cluster(topology.groups().len(), topology.level());
     if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
         return Err(TransferError::CutOff(dump.name));

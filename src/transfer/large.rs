@@ -12,7 +12,7 @@ use super::target::{Batch, Outcome, Target};
 use crate::protocol::Frame;
 use crate::random;
 use crate::rdb::file::StoredKey;
-use crate::slot::KeySlot;
+use crate::slot::Spread;
 
 const ATTEMPTS_MAX: usize = 8;
 const TEMPORARY_KEY_SECONDS: &[u8] = b"600";
@@ -25,7 +25,7 @@ pub enum Loaded {
 /// One attempt to build the value.
 struct Draft<'a> {
     key: &'a StoredKey,
-    temporary_key: &'a str,
+    temporary_key: &'a [u8],
     target: &'a mut Target,
     batch: Batch,
     has_begun: bool,
@@ -43,9 +43,6 @@ pub fn load_large(
     existing: Existing,
     target: &mut Target,
 ) -> Result<Loaded, TransferError> {
-    let key_slot = KeySlot::of_key(&key.name);
-    let tag = (0..u32::MAX).map(|number| number.to_string()).find(|tag| KeySlot::of_key(tag.as_bytes()) == key_slot);
-    let tag = tag.expect("every key slot has a number that hashes to it");
     let mut setback = TransferError::LargeKey(key.name.clone());
     for attempt in 0..ATTEMPTS_MAX {
         if existing != Existing::Replace
@@ -54,12 +51,12 @@ pub fn load_large(
             return Ok(if attempt == 0 { Loaded::Kept } else { Loaded::Written });
         }
         let now = target.time()?;
-        let temporary_key = format!("kvorum-import:{{{tag}}}:{:016x}", random::draw_u64());
+        let temporary_key = key_beside(&key.name, &target.spread);
         let mut draft = Draft { key, temporary_key: &temporary_key, target, batch: Batch::default(), has_begun: false };
         let built = if key.expire_at.is_some_and(|at| at <= now) {
             Ok(())
         } else {
-            rebuild(key, temporary_key.as_bytes(), now, &mut |piece| draft.send(piece))
+            rebuild(key, &temporary_key, now, &mut |piece| draft.send(piece))
                 .map_err(|error| dump.damaged(key, error))?
         };
         if !draft.has_begun {
@@ -71,7 +68,7 @@ pub fn load_large(
         }
         let result = built.and_then(|()| draft.flush()).and_then(|()| draft.publish(existing));
         if !matches!(result, Ok(Loaded::Written) | Err(Setback::Failed(TransferError::Unavailable(_)))) {
-            draft.target.call(key.database, &[b"UNLINK", draft.temporary_key.as_bytes()])?;
+            draft.target.call(key.database, &[b"UNLINK", draft.temporary_key])?;
         }
         match result {
             Ok(loaded) => return Ok(loaded),
@@ -86,6 +83,27 @@ pub fn load_large(
     Err(setback)
 }
 
+/// An unused key with the same key slot.
+fn key_beside(key: &[u8], spread: &Spread) -> Vec<u8> {
+    const NAME: &str = "kvorum-import:";
+    let start = match spread.prefix_of(key) {
+        // The prefix may open the hash tag.
+        Some(prefix) => {
+            if prefix.contains('{') {
+                key
+            } else {
+                prefix.as_bytes()
+            }
+        }
+        // No prefix begins with a star.
+        None if spread.reaches(NAME.as_bytes()) => b"*",
+        None => b"",
+    };
+    let (key_slot, unique) = (spread.key_slot_of(key), random::draw_u64());
+    let mut keys = (0..u32::MAX).map(|tag| [start, format!("{NAME}{{{tag}}}:{unique:016x}").as_bytes()].concat());
+    keys.find(|other| spread.key_slot_of(other) == key_slot).expect("every key slot has a number that hashes to it")
+}
+
 impl Draft<'_> {
     fn send(&mut self, piece: Piece<'_>) -> Result<(), Setback> {
         match piece {
@@ -94,7 +112,7 @@ impl Draft<'_> {
             // key: a stalled node can deliver one after the import has given that key up.
             Piece::Write(command @ (b"SADD" | b"HSET" | b"ZADD"), arguments) => {
                 self.has_begun = true;
-                let name = self.temporary_key.as_bytes();
+                let name = self.temporary_key;
                 let words = [&[command, name], arguments].concat();
                 self.batch.push_unordered(self.key.database, &[&words, &[b"EXPIRE", name, TEMPORARY_KEY_SECONDS]]);
                 if self.batch.is_full() { self.flush() } else { Ok(()) }
@@ -125,18 +143,18 @@ impl Draft<'_> {
     }
 
     fn queue(&mut self, command: &[u8], arguments: &[&[u8]]) -> Result<(), Setback> {
-        self.batch.push(self.key.database, &[&[command, self.temporary_key.as_bytes()], arguments].concat());
+        self.batch.push(self.key.database, &[&[command, self.temporary_key], arguments].concat());
         if self.batch.is_full() { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), Setback> {
-        self.batch.push(self.key.database, &[b"EXPIRE", self.temporary_key.as_bytes(), TEMPORARY_KEY_SECONDS]);
+        self.batch.push(self.key.database, &[b"EXPIRE", self.temporary_key, TEMPORARY_KEY_SECONDS]);
         let outcomes = self.target.run(&mut self.batch).map_err(Setback::Failed)?;
         outcomes.into_iter().try_for_each(|outcome| self.accept(outcome).map(drop))
     }
 
     fn call(&mut self, command: &[u8], arguments: &[&[u8]]) -> Result<Frame, Setback> {
-        let words = [&[command, self.temporary_key.as_bytes()], arguments].concat();
+        let words = [&[command, self.temporary_key], arguments].concat();
         let outcome = self.target.call(self.key.database, &words).map_err(Setback::Failed)?;
         self.accept(outcome)
     }

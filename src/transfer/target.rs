@@ -16,7 +16,7 @@ use crate::command::{FunctionError, IndexError, parse_integer};
 use crate::config::HostPort;
 use crate::protocol::Frame;
 use crate::replication::{ConfigureError, FollowError, UserFailure};
-use crate::slot::{KeySlot, SLOT_COUNT};
+use crate::slot::{KeySlot, SLOT_COUNT, Spread};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long a batch may go without any of its commands being answered.
@@ -41,6 +41,7 @@ pub struct Target {
     /// Such a user may be allowed RESTORE and no other write.
     pub has_named_user: bool,
     pub rule_reach: RuleReach,
+    pub spread: Spread,
     dial: Dial,
     nodes: Vec<Node>,
     /// For each slot, an index into `nodes`.
@@ -105,7 +106,7 @@ impl Batch {
 
     fn push_to_lane(&mut self, database: u64, words: &[&[u8]], lane: Option<usize>) {
         let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
-        let slot_index = KeySlot::of_key(&key).slot().index();
+        let slot_index = KeySlot::by_hash(&key).slot().index();
         let lane = lane.unwrap_or(slot_index % LANE_COUNT);
         self.bytes += bytes.len();
         self.lane_counts[lane] += 1;
@@ -120,6 +121,7 @@ impl Target {
             was_empty: false,
             has_named_user: false,
             rule_reach: RuleReach::KeySlot,
+            spread: Spread::default(),
             dial,
             nodes: vec![Node { address: address.clone(), lanes: Lanes::default() }],
             routes: vec![0; SLOT_COUNT],
@@ -147,6 +149,9 @@ impl Target {
             let planned_count = status["group_count"]["target"].as_u64().and_then(|count| count.try_into().ok());
             let level = status["feature_level"].as_u64().and_then(|level| level.try_into().ok());
             target.rule_reach = RuleReach::of_cluster(group_count.max(planned_count.unwrap_or(0)), level.unwrap_or(0));
+            let prefixes = status["spread"]["prefixes"].as_array().into_iter().flatten();
+            target.spread =
+                Spread::new(&Vec::from_iter(prefixes.filter_map(|prefix| Some(prefix.as_str()?.to_owned()))));
             let members = status["nodes"].as_array().into_iter().flatten();
             for address in members.filter_map(|member| parse_address(member["address"].as_str()?)) {
                 target.index_of(address);

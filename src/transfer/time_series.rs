@@ -11,7 +11,7 @@ use crate::keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, Time
 use crate::keyspace::{AnyValue, Collection, ValueType};
 use crate::protocol::double_text;
 use crate::rdb::file::{StoredKey, payload_of, shown_key};
-use crate::slot::KeySlot;
+use crate::slot::Spread;
 
 /// The largest series that one RESTORE writes. It holds up its group for some seconds.
 const WHOLE_BYTES_MAX: u64 = 128 << 20;
@@ -44,14 +44,17 @@ pub struct LostRule {
     pub half: Option<u64>,
 }
 
-pub fn lost_rules(key: &StoredKey, reach: RuleReach) -> Vec<LostRule> {
+pub fn lost_rules(key: &StoredKey, reach: RuleReach, spread: &Spread) -> Vec<LostRule> {
     let Some(series) = key.series_head() else { return Vec::new() };
     let (own, is_too_large) = (&key.name[..], key.expanded_bytes > WHOLE_BYTES_MAX);
     let incoming = series.source().map(|source| (source, own));
     let rules = series.rules().map(|(destination, _)| (own, destination)).chain(incoming);
     let describe = |(source, destination): (&[u8], &[u8])| {
-        let is_apart = reach == RuleReach::KeySlot && KeySlot::of_key(source) != KeySlot::of_key(destination);
-        let reason = if is_apart {
+        let is_apart = (reach == RuleReach::KeySlot || !spread.is_empty())
+            && spread.key_slot_of(source) != spread.key_slot_of(destination);
+        let reason = if is_apart && !spread.is_empty() {
+            "whose keys the setting spread keeps apart".to_owned()
+        } else if is_apart {
             "whose keys are in different key slots, which needs one group and feature level 5".to_owned()
         } else {
             is_too_large.then(|| format!("one of whose series has over {} MiB", WHOLE_BYTES_MAX >> 20))?

@@ -226,6 +226,12 @@ pub enum WireError {
     /// Our own advice, behind the error of a request that would work with a single group.
     #[error("{0}; to allow this, use one group: kvorum cluster set-groups 1")]
     SeveralGroups(Box<WireError>),
+    /// The same with `--spread`, where the number of groups makes no difference.
+    #[error("{0}; the setting spread rules this out")]
+    WithSpread(Box<WireError>),
+    /// With `--spread`. The text names two keys and the prefixes.
+    #[error("CROSSSLOT Keys in request don't hash to the same slot: {0}")]
+    KeysApart(Box<str>),
     #[error("CLUSTERDOWN The cluster is down")]
     ClusterDown,
     #[error("ERR This instance has cluster support disabled")]
@@ -456,7 +462,8 @@ const ECHO_BYTES_MAX: usize = 128;
 impl WireError {
     /// Whether it is CROSSSLOT, with or without advice.
     pub fn is_cross_slot(&self) -> bool {
-        matches!(self, Self::SeveralGroups(error) if error.is_cross_slot()) || *self == Self::CrossSlot
+        matches!(self, Self::SeveralGroups(error) | Self::WithSpread(error) if error.is_cross_slot())
+            || matches!(self, Self::CrossSlot | Self::KeysApart(_))
     }
 
     /// For a request whose name is in no row.

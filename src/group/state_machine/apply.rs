@@ -8,6 +8,7 @@ mod marked;
 mod run_tests;
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -27,6 +28,7 @@ use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
 use crate::raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use crate::raft::{Batch, Entry, LogId, StoredMembership};
+use crate::slot::Spread;
 
 /// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
 /// apply, while leaders on the same thread have heartbeats to send and clients to serve.
@@ -61,6 +63,14 @@ pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
         return usize::MAX;
     }
     if header.origin == state.origin && state.pending.has_long_read(header.seq) {
+        return usize::MAX;
+    }
+    // A migration that ends in the middle of a copy searches the home keys; see `keyspace/source_flush.rs`.
+    if Spread::is_on()
+        && state.keyspace.is_expiry_suspended()
+        && header.count == 1
+        && state.lacks_snapshot.load(Relaxed)
+    {
         return usize::MAX;
     }
     match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {

@@ -22,7 +22,7 @@ use crate::group::state_machine::standby_ops;
 use crate::group::state_machine::tracks::{Mode, PairChange, PairState};
 use crate::keyspace::{Applied, Position};
 use crate::protocol::Reply;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 /// How the errors begin of a full Bloom filter, of a full counter in CMS.INCRBY, and of a bad increment in TOPK.INCRBY.
 /// Redis replicates even the writes that it has answered with them.
@@ -192,13 +192,19 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
     if matches!(op, FollowOp::End) && state.following.lock().is_loading() {
         KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
     } else if matches!(op, FollowOp::Stream(StreamStep::End { .. })) {
-        let unfinished = state.following.lock().cursors.unfinished();
-        unfinished.into_iter().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+        let mut unfinished = state.following.lock().cursors.unfinished();
+        unfinished.sort_unstable();
+        if !unfinished.is_empty() {
+            state.keyspace.flush_by_hash(&|key_slot| unfinished.binary_search(&key_slot).is_ok(), None, position);
+        }
     } else if let FollowOp::Pair(changes) = &op {
         standby_ops::apply(state, changes, position);
     }
     state.keyspace.set_access_clock(state.stamp());
-    state.update_following(|following| following.apply(op, &|key_slot| state.keyspace.owns(key_slot.slot())));
+    // § Every stream may have home keys, so their group is loading until it has all streams.
+    let is_home = Spread::is_on() && state.keyspace.owns(KeySlot::HOME.slot());
+    state
+        .update_following(|following| following.apply(op, &|key_slot| is_home || state.keyspace.owns(key_slot.slot())));
     Ok(())
 }
 

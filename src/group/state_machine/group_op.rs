@@ -18,6 +18,9 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, Slot
 /// bitmap and one byte: 1 for all databases, 0 for the op's database. From feature level 5 its bitmap may have a bit
 /// per key slot instead. It then empties those of them that the group owns.
 const BITMAP_BYTES: usize = SLOT_COUNT / 8;
+const ALL_DATABASES: u8 = 1;
+/// Another bit of that byte: the key slots are those of a Redis Cluster, which knows no home keys.
+const BY_HASH: u8 = 2;
 
 impl Chunk {
     /// Adds the op that gives a new group its `slots`. The group's first leader proposes it, and a repeat does nothing.
@@ -53,10 +56,14 @@ impl Chunk {
 
 /// The body of a FLUSH_SLOTS for one shard of a Redis Cluster, which may end inside a slot.
 pub(crate) fn plan_flush_of(key_slots: &KeySlotRanges, has_all_databases: bool, writer: &mut OpWriter<'_>) {
+    plan_flush_with(key_slots, u8::from(has_all_databases) | BY_HASH, writer);
+}
+
+pub(super) fn plan_flush_with(key_slots: &KeySlotRanges, flags: u8, writer: &mut OpWriter<'_>) {
     let mut bitmap = [0; KEY_SLOT_COUNT / 8];
     key_slots.iter().for_each(|key_slot| bitmap[key_slot.index() / 8] |= 1 << (key_slot.index() % 8));
     writer.bytes(&bitmap);
-    writer.u8(has_all_databases.into());
+    writer.u8(flags);
 }
 
 /// The slots that a client's flush has emptied in a group with this table, and its database unless it has all. `None`
@@ -120,22 +127,21 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
 fn flush_slots(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
     let mut body = OpReader::new(&op.body);
     let bitmap = body.bytes()?;
-    let database = (body.u8()? == 0).then_some(op.database);
-    let key_slots: Vec<KeySlot> = if bitmap.len() == KEY_SLOT_COUNT / 8 {
-        KeySlot::all().filter(|key_slot| bitmap[key_slot.index() / 8] & (1 << (key_slot.index() % 8)) != 0).collect()
-    } else {
+    let flags = body.u8()?;
+    let database = (flags & ALL_DATABASES == 0).then_some(op.database);
+    let flush = |key_slot| state.keyspace.flush_in(key_slot, database, position);
+    let is_named = |key_slot: KeySlot| bitmap[key_slot.index() / 8] & (1 << (key_slot.index() % 8)) != 0;
+    if bitmap.len() != KEY_SLOT_COUNT / 8 {
         let named = slots_in(bitmap)?;
         // § All or nothing, so that the proposer knows which slots are empty.
         if !state.read_slots(|slots| named.iter().all(|slot| slots.owns(slot))) {
             return Ok(());
         }
-        named.iter().flat_map(Slot::key_slots).collect()
-    };
-    for key_slot in key_slots {
-        match database {
-            Some(database) => state.keyspace.flush_database(key_slot, database, position),
-            None => state.keyspace.flush(key_slot, position),
-        }
+        named.iter().flat_map(Slot::key_slots).for_each(flush);
+    } else if flags & BY_HASH != 0 {
+        state.keyspace.flush_by_hash(&is_named, database, position);
+    } else {
+        KeySlot::all().filter(|key_slot| is_named(*key_slot)).for_each(flush);
     }
     state.keyspace.record_flush(database);
     reply.ok();

@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use crate::clock::Timestamp;
 use crate::cluster::Topology;
 use crate::command::op::{self, DamagedBody, EntryFacts, Op, OpCode, OpReader, OpWriter};
-use crate::group::state_machine::group_op::plan_flush_of;
+use crate::group::state_machine::group_op::plan_flush_with;
 use crate::group::state_machine::group_state::GroupState;
 use crate::group::state_machine::tracks::{LogPlace, PairChange, Track};
 use crate::keyspace::{Position, SlotState};
@@ -85,7 +85,7 @@ impl StandbyOps {
         let key_slots = KeySlot::all().filter(|key_slot| slots.contains(key_slot.slot())).collect();
         self.push(OpCode::FLUSH_SLOTS, KeySlot::of_key(b""), &|writer| {
             writer.set_database(database.unwrap_or(0));
-            plan_flush_of(&key_slots, database.is_none(), writer);
+            plan_flush_with(&key_slots, database.is_none().into(), writer);
         });
     }
 

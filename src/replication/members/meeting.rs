@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::bootstrap::{ASK_TERMS, Caller, FormationConfig, JoinFailure, Newcomer, check_terms, formation};
-use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, WantedSettings};
+use crate::bootstrap::{
+    ASK_TERMS, Caller, FormationConfig, JoinFailure, Newcomer, check_spread, check_terms, formation,
+};
+use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, WantedSettings, WantedSpread};
 use crate::config::Storage;
 use crate::raft::NodeRecord;
 use crate::replication::failure::Failure;
@@ -57,16 +59,18 @@ impl Members {
     }
 
     /// Whether the cluster at `address` would accept this node, which was started with these flags.
-    pub async fn check_terms_and_storage_at(
+    pub(crate) async fn check_terms_and_storage_at(
         &self,
         address: &Address,
         groups: Option<u32>,
         replicas: Option<u32>,
         storage: Option<Storage>,
+        spread: &WantedSpread,
     ) -> Result<(), Failure> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.replicas.topology().settings().hash_check };
         // A cluster that does not report its terms checks them itself when the node joins.
         let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
+        check_spread(&terms, spread).map_err(Failure)?;
         check_terms(&terms, wanted, storage, self.replicas.election_timeout()).map(drop).map_err(Failure)
     }
 

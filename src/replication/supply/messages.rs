@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{ClusterId, Counterpart, Definitions, GroupId, Lineage, NodeId, Promotion};
+use crate::cluster::{ClusterId, Counterpart, Definitions, GroupId, KeyHashing, Lineage, NodeId, Promotion};
 use crate::group::{CopyHead, LogPlace, SupplyError, Track};
 use crate::slot::SlotSet;
 
@@ -63,7 +63,7 @@ pub(crate) struct Answer {
     pub promised_seal: Option<Promotion>,
     pub definitions_version: u64,
     /// For `Hello`.
-    pub hash_secret: Option<[u64; 4]>,
+    pub hashing: Option<KeyHashing>,
     pub definitions: Option<Box<Definitions>>,
     pub pieces: Vec<Result<Piece, SupplyError>>,
 }
@@ -133,6 +133,11 @@ impl Request {
 }
 
 impl Answer {
+    /// After `Hello`: whether the source's ops may join any key slots, which a standby cannot divide among groups.
+    pub fn needs_one_group(&self) -> bool {
+        self.groups.len() == 1 && self.hashing.as_ref().is_none_or(|hashing| hashing.spread.is_empty())
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         encode(self, self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
     }

@@ -69,7 +69,7 @@ impl Supply {
             seal: promised_seal.filter(|_| topology.is_read_only()),
             promised_seal,
             definitions_version,
-            hash_secret: matches!(call, Call::Hello).then(|| topology.hash_secret()),
+            hashing: matches!(call, Call::Hello).then(|| topology.key_hashing()),
             definitions: has_news.then(|| Box::new(topology.definitions())),
             pieces,
         };

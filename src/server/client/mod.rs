@@ -4,11 +4,12 @@
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
 //! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
 //! `computing` builds long replies on another thread, and `fetching` awaits cold strings.
-//! `write_sampler` chooses the writes whose stages are timed.
+//! `write_sampler` chooses the writes whose stages are timed. `key_mix` finds keys that `--spread` keeps apart.
 
 mod audit;
 mod computing;
 mod fetching;
+mod key_mix;
 mod notifications;
 mod output;
 mod queued;
@@ -22,6 +23,7 @@ mod write_sampler;
 pub(crate) use computing::append_long;
 pub use computing::compute_reply;
 pub(crate) use fetching::fetch_ahead;
+pub(crate) use key_mix::KeyMix;
 pub use notifications::notify_clients;
 pub(crate) use output::growing_reply_bytes_max;
 pub use output::{Output, whole_reply_bytes_max};

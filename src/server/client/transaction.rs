@@ -11,9 +11,10 @@ use crate::command::{AclError, Flag, Row, TransactionError, WireError};
 use crate::group::Watch;
 use crate::protocol::Args;
 use crate::raft::ChannelSender;
+use crate::server::client::KeyMix;
 use crate::server::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
 use crate::server::state::Client;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 /// The most that a transaction may queue, and that a transaction or script may write.
 pub const TRANSACTION_BYTES_MAX: usize = 256 << 20;
@@ -28,6 +29,8 @@ pub struct Transaction {
     /// A command was refused, so EXEC runs nothing.
     is_aborted: bool,
     pub(super) has_write: bool,
+    /// Empty without `--spread`.
+    pub(crate) mix: KeyMix,
     /// The database of the last queued SELECT.
     pub(super) selected: Option<u8>,
     /// CLIENT LIST shows the number of commands.
@@ -45,6 +48,8 @@ pub struct Watched {
     /// The key slot of the first key, and whether others differ from it.
     pub key_slot: Option<KeySlot>,
     pub has_several_slots: bool,
+    /// Empty without `--spread`.
+    pub(crate) mix: KeyMix,
     keys: HashSet<(u8, Bytes)>,
     bytes: usize,
 }
@@ -77,6 +82,7 @@ impl Transaction {
             permissions,
             is_aborted: false,
             has_write: false,
+            mix: KeyMix::default(),
             selected: None,
             client,
         }
@@ -190,6 +196,9 @@ impl Watched {
     fn add_keys(&mut self, keys: &[Bytes], database: u8) {
         self.count += 1;
         for key in keys {
+            if Spread::is_on() {
+                self.mix.add(key);
+            }
             let key_slot = KeySlot::of_key(key);
             self.has_several_slots |= *self.key_slot.get_or_insert(key_slot) != key_slot;
             self.bytes += OVERHEAD_BYTES + key.len();

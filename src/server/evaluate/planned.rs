@@ -23,6 +23,7 @@ use crate::server::evaluate::tally::Tally;
 use crate::server::evaluate::waiters_turn::WaitersTurn;
 use crate::server::leader::{Attempt, refusal_at, target_of};
 use crate::server::state::Shared;
+use crate::slot::Spread;
 
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
@@ -104,7 +105,7 @@ fn plan((request, key_slot): &Routable, group: &Group, shared: &Shared, chunk: &
     request.commands().iter().all(|Queued { row, args }| {
         let args = args.args();
         target_of(row, &args, shared).is_ok_and(|target| {
-            ((target.key_slot == *key_slot && !target.is_joint) || shared.has_single_group())
+            ((target.key_slot == *key_slot && !target.is_joint) || shared.has_single_group() || Spread::is_on())
                 && refusal_at(group, target, &args, shared).is_none()
                 && chunk.push_write(target, &args, stamp).is_ok()
         })

@@ -18,7 +18,7 @@ use crate::server::evaluate::waiters_turn::WaitersTurn;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::leader::{refusal_at, target_of};
 use crate::server::state::Source;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
@@ -289,7 +289,10 @@ impl Running<'_, '_> {
             Err(_) if is_script => return Ok(Step::Script),
             Err(error) => return Ok(Step::Malformed(error)),
         };
-        self.check_slot(target).map_err(Interruption::Refused)?;
+        // With `--spread` the client's node has compared the key slots, and may have sent a part with several.
+        if !Spread::is_on() {
+            self.check_slot(target).map_err(Interruption::Refused)?;
+        }
         let group = self.place.as_ref().ok_or(Interruption::NeedsKeys(target.key_slot))?.group;
         match refusal_at(group, target, &args, shared) {
             Some(error) => Err(abort(error)),

@@ -12,13 +12,14 @@ use crate::command::{
 use crate::group::Group;
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Scripts, Stop};
-use crate::server::client::Session;
+use crate::server::client::{KeyMix, Session};
 use crate::server::commands::{self, CommandContext};
 use crate::server::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::leader::{refusal_at, target_of};
 use crate::server::state::{RunningScript, Source};
 use crate::server::stats::Verdict;
+use crate::slot::Spread;
 
 /// What a message that waits for the commit counts for beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: u64 = 128;
@@ -26,6 +27,8 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 /// One run of a script.
 struct ScriptHost<'r, 'a, 'e> {
     running: &'r mut Running<'a, 'e>,
+    /// The first of the keys that the script has declared.
+    first_key: Option<&'r [u8]>,
     registered: RunningScript,
     time: ProcessorTime,
     time_limit: Duration,
@@ -74,6 +77,7 @@ impl Running<'_, '_> {
         let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
         let (keys, arguments) = words.split_at(command::keys_of(row, args).count());
         let mut host = ScriptHost {
+            first_key: keys.first().copied(),
             registered: shared.running_scripts.begin(&program, args),
             time: ProcessorTime::start_lazily(),
             time_limit: Duration::from_millis(time_limit_ms),
@@ -275,14 +279,21 @@ impl ScriptHost<'_, '_, '_> {
         Ok(())
     }
 
-    fn target_of(&self, row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
+    fn target_of(&self, row: &'static Row, args: &Args<'_>) -> Result<Target, NotRun> {
         let shared = &self.running.caller.shared;
         let target = target_of(row, args, shared).and_then(|target| self.running.check_slot(target).map(|()| target));
-        let target = target
-            .map_err(|error| if error.is_cross_slot() { shared.advise(EvalError::CrossSlot.into()) } else { error })?;
+        let target = target.map_err(|error| match error {
+            // § With `--spread`, a script that reaches a foreign key is discarded whole, even through `pcall`.
+            _ if error.is_cross_slot() && Spread::is_on() => NotRun::from(Interruption::Refused(
+                KeyMix::of(self.first_key.into_iter().chain(command::keys_of(row, args))).error(),
+            )),
+            WireError::WithSpread(_) => Interruption::Refused(error).into(),
+            _ if error.is_cross_slot() => shared.advise(EvalError::CrossSlot.into()).into(),
+            _ => error.into(),
+        })?;
         match self.running.place.as_ref().and_then(|place| refusal_at(place.group, target, args, shared)) {
             Some(WireError::OutOfMemory) if self.ignores_oom => Ok(target),
-            Some(error) => Err(error),
+            Some(error) => Err(error.into()),
             None => Ok(target),
         }
     }

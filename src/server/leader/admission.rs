@@ -3,8 +3,9 @@
 use crate::command::{self, Row, Target, WireError};
 use crate::group::Group;
 use crate::protocol::Args;
+use crate::server::client::KeyMix;
 use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 /// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
 #[inline]
@@ -16,13 +17,24 @@ pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<
         (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
         (Err(error), _) => return Err(error),
     };
-    if !shared.has_single_group() {
+    if refusal == WireError::CrossSlot && Spread::is_on() {
+        return Err(two_keys_apart(row, args).error());
+    } else if !shared.has_single_group() {
         return Err(shared.advise(refusal));
     }
     let key_slots = command::key_slots_of(row, args)?;
     // A redirect names the slot of the first key, which is the one that the client routed by.
     let key_slot = command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
     Ok(Target { row, key_slot, is_joint: true })
+}
+
+#[cold]
+fn two_keys_apart(row: &Row, args: &Args<'_>) -> KeyMix {
+    let (mut mix, mut keys) = (KeyMix::default(), command::keys_of(row, args));
+    while let Some(key) = keys.next().filter(|_| !mix.is_apart()) {
+        mix.add(key);
+    }
+    mix
 }
 
 fn is_write(row: &Row) -> bool {

@@ -52,6 +52,8 @@ pub(super) enum State {
     Inline(&'static Row, NodeCommand),
     /// A plain command that has to be split, because the cluster has got a second group since the run began.
     Split(&'static Row),
+    /// A transaction that is split when its turn comes; see `transaction_parts.rs`.
+    InParts(Open),
 }
 
 /// A request that its leader has yet to answer.
@@ -61,7 +63,7 @@ pub(super) struct Open {
     pub key_slot: Option<KeySlot>,
     /// What its commands were checked against.
     pub permissions: Arc<Permissions>,
-    /// It is a plain command with keys of several key slots.
+    /// It has keys of several key slots, and is a plain command or a transaction that is split.
     pub is_joint: bool,
 }
 
@@ -71,6 +73,13 @@ enum Member {
     Plain(Target),
     Inline(&'static Row, NodeCommand),
     Refused(Option<&'static Row>, WireError),
+}
+
+impl Waiting {
+    /// A part of a request, whose answer does not go to the client.
+    pub fn of_part(open: Open) -> Self {
+        Self { before: BytesMut::new(), index: 0, state: State::Open(open) }
+    }
 }
 
 impl Pipeline<'_, '_> {
@@ -131,8 +140,8 @@ impl Pipeline<'_, '_> {
                     let is_full = self.session.transaction.is_some()
                         && is_full_elsewhere(row, &args, self.shared, self.session).await;
                     let admitted = self.admit(index, row, is_full.then_some(WireError::OutOfMemory), replies);
-                    let Some(request) = admitted else { continue };
-                    (request, false)
+                    let Some(admitted) = admitted else { continue };
+                    admitted
                 }
                 Member::Plain(Target { row, key_slot, is_joint }) => {
                     let (work, bytes) = (Work::Command(Queued::new(row, &args)), Queued::bytes_of(&args));
@@ -151,7 +160,8 @@ impl Pipeline<'_, '_> {
             bytes += request.bytes;
             is_last = request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
             let (key_slot, permissions) = (request.key_slot, self.session.permissions.clone());
-            let state = State::Open(Open { request: Arc::new(request), key_slot, permissions, is_joint });
+            let open = Open { request: Arc::new(request), key_slot, permissions, is_joint };
+            let state = if is_joint && !open.request.is_plain() { State::InParts(open) } else { State::Open(open) };
             waiting.push_back(Waiting { before: replies.take(), index, state });
         }
         (waiting, next - first)
@@ -233,8 +243,13 @@ impl Pipeline<'_, '_> {
                 if is_tracking && let State::Answered(request, answer) = &ready.state {
                     self.note_hot_answer(request, answer);
                 }
+                let is_in_parts = matches!(ready.state, State::InParts(_));
                 if self.deliver(ready).await == Flow::Close {
                     return Ok(Flow::Close);
+                }
+                // Its reply is sent before the next is made.
+                if is_in_parts {
+                    break;
                 }
             }
             if !is_known {
@@ -260,12 +275,13 @@ impl Pipeline<'_, '_> {
             State::Answered(request, answer) => self.send_answer(index, &request, answer).await,
             State::Inline(row, command) => Box::pin(self.run_barrier(index, row, command)).await,
             State::Split(row) => Box::pin(self.run_split(index, row)).await,
+            State::InParts(open) => Box::pin(self.run_in_parts(index, open)).await,
             State::Open(_) => unreachable!("only requests with an answer are delivered"),
         }
     }
 
     /// Sends an answer that is known to be true, and does what had to wait for that.
-    async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
+    pub(super) async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
         let mark = self.output.reply.len();
         if !request.is_plain() {
             answer.tally.done().for_each(|row| self.session.audit(row));

@@ -6,8 +6,9 @@
 //! | `mixed_run` | collecting scripts and transactions with the commands around them, and sending their answers |
 //! | `round` | one attempt to have a run's requests evaluated, with one call for each group |
 //! | `transaction` | MULTI, queueing, and EXEC |
+//! | `transaction_parts` | dividing a transaction on spread keys, and joining its replies |
 //! | `replica_reads` | reads at followers |
-//! | `splitting` | commands that are divided among several groups |
+//! | `splitting` | commands and transactions that are divided among several groups |
 //! | `hot_keys` | counting the requests outside batches for HOTKEYS |
 
 mod hot_keys;
@@ -17,5 +18,6 @@ mod request_pipeline;
 mod round;
 mod splitting;
 mod transaction;
+mod transaction_parts;
 
 pub use request_pipeline::Pipeline;

@@ -28,6 +28,7 @@ use crate::server::leader::{Attempt, Leader, Retry, Subject, leader_now};
 use crate::server::per_group::{await_earlier_messages, has_earlier_messages};
 use crate::server::pipeline::mixed_run::{Open, State, Waiting};
 use crate::server::state::Shared;
+use crate::slot::Spread;
 
 /// A round takes no request from behind so many bytes of answers that wait for their turn.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -124,7 +125,7 @@ impl<'a> Rounds<'a> {
         match (answered.map_err(|_| UnknownOutcome)?, &mut *state) {
             (Ok(answer), _) => *state = State::Answered(request, answer),
             (Err(key_slot), State::Open(open)) => {
-                open.key_slot = key_slot;
+                open.key_slot = key_slot.map(|reached| if Spread::is_on() { KeySlot::HOME } else { reached });
                 session.client.account.reserve_deferred().await;
             }
             (Err(_), _) => unreachable!("the request was open"),
@@ -144,7 +145,7 @@ impl<'a> Rounds<'a> {
         for (place, Waiting { state, .. }) in waiting.iter().enumerate() {
             let Open { request, key_slot, is_joint, .. } = match state {
                 State::Open(open) if held_bytes < HELD_BYTES_MAX => open,
-                State::Open(_) | State::Split(_) => break,
+                State::Open(_) | State::Split(_) | State::InParts(_) => break,
                 State::Answered(_, answer) => {
                     held_bytes += answer.bytes();
                     continue;
@@ -155,7 +156,11 @@ impl<'a> Rounds<'a> {
                 }
             };
             // With one group, whichever keys a script without declared keys may use are in that group.
-            let beside = calls.first().filter(|_| has_single_group).map(|call| call.series.requests[0].1);
+            // With `--spread`, it runs at home.
+            let beside = calls
+                .first()
+                .map(|call| call.series.requests[0].1)
+                .filter(|first| has_single_group || (Spread::is_on() && *first == KeySlot::HOME));
             let Some(key_slot) = key_slot.or(beside) else { break };
             // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets
             // it.

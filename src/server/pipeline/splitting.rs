@@ -5,12 +5,20 @@
 
 use std::time::Duration;
 
+use super::mixed_run::{Open, State};
+use super::round::Rounds;
+use super::transaction_parts::Division;
 use crate::clock::Boottime;
-use crate::command::Row;
-use crate::server::client::Flow;
+use crate::command::{Row, TransactionError};
+use crate::server::client::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
 use crate::server::commands::{self, CommandContext};
+use crate::server::evaluate::{Answer, answer_with};
 use crate::server::pipeline::request_pipeline::Pipeline;
+use crate::server::state::Use;
 use crate::task;
+
+/// The parts of a transaction, their calls or ops, and the buffers that those have outgrown.
+const PART_COPIES: usize = 3;
 
 impl Pipeline<'_, '_> {
     /// As for every command with keys, the time spent waiting does not count as the command's.
@@ -27,5 +35,54 @@ impl Pipeline<'_, '_> {
         self.note_slow(0, std::iter::once((request, row)));
         self.mute(mark);
         flow
+    }
+
+    pub(super) async fn run_in_parts(&mut self, index: usize, whole: Open) -> Flow {
+        let Some(answer) = self.answer_in_parts(&whole).await else {
+            self.shared.stats.node.unknown_outcomes.increment(1);
+            return Flow::Close;
+        };
+        if self.shared.hot_keys.is_on() {
+            self.note_hot_answer(&whole.request, &answer);
+        }
+        self.send_answer(index, &whole.request, answer).await
+    }
+
+    /// § `None` if a part may or may not have happened. Parts that have not happened are formed again by the newest
+    /// routes, until all are done or one is refused.
+    async fn answer_in_parts(&mut self, whole: &Open) -> Option<Answer> {
+        let (shared, request, protocol) = (self.shared, whole.request.clone(), self.session.protocol);
+        let bytes = offload_if_long(request.bytes, move || Division::bytes_of(&request)).await?;
+        let (budget, request) = (&shared.clients.budget, whole.request.clone());
+        let admitted = match bytes > TRANSACTION_BYTES_MAX {
+            true => Err(TransactionError::TooLarge.into()),
+            false => {
+                budget
+                    .admit_copies(PART_COPIES * bytes, if request.may_write() { Use::Write } else { Use::Other })
+                    .await
+            }
+        };
+        if let Err(error) = admitted {
+            return Some(answer_with(self.session, |reply| error.reply(reply)));
+        }
+        let mut division = offload_if_long(bytes, move || Division::new(request)).await?;
+        let mut rounds = Rounds::new(shared, true);
+        while !division.is_settled() {
+            let (topology, permissions) = (shared.replication.replicas.topology(), whole.permissions.clone());
+            let (mut parts, mut divided) =
+                offload_if_long(bytes, move || (division.parts(&topology, &permissions), division)).await?;
+            rounds.attempt(&mut parts, self.session).await.ok()?;
+            let reply_bytes =
+                parts.iter().map(|part| if let State::Answered(_, answer) = &part.state { answer.bytes() } else { 0 });
+            division =
+                offload_if_long(bytes + reply_bytes.sum::<usize>(), move || divided.take_in(parts).map(|()| divided))
+                    .await??;
+        }
+        if let Err(error) = budget.admit_copies(2 * division.reply_bytes, Use::Other).await {
+            task::drop_elsewhere(division);
+            // § After a write, the error would be untrue.
+            return (!whole.request.may_write()).then(|| answer_with(self.session, |reply| error.reply(reply)));
+        }
+        offload_if_long(bytes + division.reply_bytes, move || division.into_answer(protocol)).await
     }
 }

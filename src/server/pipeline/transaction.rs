@@ -8,23 +8,24 @@ use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, Reply};
 use crate::replication::Route;
-use crate::server::client::{Queued, Transaction};
+use crate::server::client::{KeyMix, Queued, Transaction};
 use crate::server::commands::{check_queued_search, is_search};
+use crate::server::dispatch::is_splittable;
 use crate::server::evaluate::{Request, Work};
 use crate::server::leader::{moved, refusal_at, target_of};
 use crate::server::pipeline::request_pipeline::Pipeline;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 impl Pipeline<'_, '_> {
     /// Answers the request at once, or returns the transaction or script that it starts. `refusal` is what
-    /// another node, which leads its keys, has against queueing it.
+    /// another node, which leads its keys, has against queueing it. The flag says that the transaction is to be split.
     pub(super) fn admit(
         &mut self,
         index: usize,
         row: &'static Row,
         refusal: Option<WireError>,
         reply: &mut Reply,
-    ) -> Option<Request> {
+    ) -> Option<(Request, bool)> {
         let (args, mark) = (self.requests.get(index, self.bytes), reply.len());
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let is_open = self.session.transaction.is_some();
@@ -41,7 +42,7 @@ impl Pipeline<'_, '_> {
                     Err(error)
                 }
             },
-            _ => self.script_request(row, &args).map(Some),
+            _ => self.script_request(row, &args).map(|request| Some((request, false))),
         };
         match result {
             Ok(Some(request)) => return Some(request),
@@ -63,7 +64,7 @@ impl Pipeline<'_, '_> {
         command: TransactionCommand,
         row: &'static Row,
         reply: &mut Reply,
-    ) -> Result<Option<Request>, WireError> {
+    ) -> Result<Option<(Request, bool)>, WireError> {
         let session = &mut *self.session;
         match command {
             TransactionCommand::Multi if session.transaction.is_some() => return Err(TransactionError::Nested.into()),
@@ -83,12 +84,21 @@ impl Pipeline<'_, '_> {
                     session.take_watched();
                     return Err(TransactionError::AbortedBy(Box::new(error.into())).into());
                 }
-                let transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
+                let mut transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
+                let mut mix = std::mem::take(&mut transaction.mix);
                 let (watched, commands) = (session.take_watched(), transaction.close()?);
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
                 let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
                 let bytes = commands.bytes();
-                return Ok(Some(Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes }));
+                let is_plain =
+                    commands.rows().iter().all(|row| !matches!(row.run, Run::Node(_)) && row.name != "swapdb");
+                let request = Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes };
+                request.watched().into_iter().for_each(|watched| mix.add_all(&watched.mix));
+                // § With `--spread`, the keys' names decide here, and leaders do not compare key slots again.
+                if mix.is_apart() && (mix.has_home() || !is_plain || request.watched().is_some()) {
+                    return Err(mix.error());
+                }
+                return Ok(Some((request, mix.is_apart())));
             }
         }
         reply.ok();
@@ -126,11 +136,21 @@ impl Pipeline<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
+            Err(error) if Spread::is_on() && is_splittable(row, &error) => {
+                let mix = KeyMix::of(command::keys_of(row, args));
+                if mix.has_home() {
+                    return Err(mix.error());
+                }
+            }
             Err(error) if error.is_cross_slot() => return Err(error),
             // It has no keys, or it will answer with its own error.
             Err(_) => (),
         }
-        self.session.transaction.as_mut().expect("the caller has checked").queue(row, args)
+        let transaction = self.session.transaction.as_mut().expect("the caller has checked");
+        if Spread::is_on() && first_key_slot(row, args).is_some() {
+            command::keys_of(row, args).for_each(|key| transaction.mix.add(key));
+        }
+        transaction.queue(row, args)
     }
 
     fn script_request(&self, row: &'static Row, args: &Args<'_>) -> Result<Request, WireError> {

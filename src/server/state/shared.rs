@@ -40,6 +40,7 @@ use crate::server::state::tickets::Tickets;
 use crate::server::state::tracker::Tracker;
 use crate::server::state::users::Users;
 use crate::server::stats::{AclLog, HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
+use crate::slot::Spread;
 use crate::tls::Tls;
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
@@ -194,9 +195,10 @@ impl Shared {
     }
 
     /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
-    /// one group, so that success never depends on where slots happen to lie.
+    /// one group, so that success never depends on where slots happen to lie. § Nor may it with `--spread`, where
+    /// a node that joins brings another group.
     pub fn has_single_group(&self) -> bool {
-        self.replication.replicas.topology().groups().len() == 1
+        self.replication.replicas.topology().groups().len() == 1 && !Spread::is_on()
     }
 
     /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there
@@ -218,7 +220,13 @@ impl Shared {
     /// one.
     #[cold]
     pub fn advise(&self, error: WireError) -> WireError {
-        if self.config.cluster_enabled { error } else { WireError::SeveralGroups(error.into()) }
+        if Spread::is_on() {
+            WireError::WithSpread(error.into())
+        } else if self.config.cluster_enabled {
+            error
+        } else {
+            WireError::SeveralGroups(error.into())
+        }
     }
 
     /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.

@@ -1,4 +1,4 @@
-//! Divides a stream's batches among the groups that own its key slots, and delivers them.
+//! Divides a stream's batches among the groups that own its key slots or the home keys, and delivers them.
 //!
 //! Every such group gets every batch, even without ops, and the next batch waits for all of them. After a break the
 //! cursors may still differ. § The link then resumes at the lowest, and leaves out what each group has already.
@@ -41,7 +41,9 @@ impl Courier {
     /// Reads the groups' cursors. Blocks.
     pub fn find(link: &Arc<Link>, stream: &Stream, topology: &Arc<Topology>) -> Result<Self, LinkError> {
         let mut recipients = SortedMap::new();
-        for group in stream.key_slots.iter().map(|key_slot| topology.group_of(key_slot.slot())) {
+        for group in
+            stream.key_slots.iter().map(|key_slot| topology.group_of(key_slot.slot())).chain(topology.home_group())
+        {
             recipients.entry(group).or_insert(Recipient { tag: None, found: None });
         }
         for (group, recipient) in recipients.iter_mut() {

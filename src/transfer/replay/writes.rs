@@ -16,7 +16,7 @@ use crate::group::plan_flush_of;
 use crate::keyspace::{DATABASE_COUNT, NOTHING_DUE};
 use crate::protocol::{Args, IntegerText, OwnedArgs};
 use crate::rdb::file::StoredKey;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 use crate::transfer::rebuild::{Piece, rebuild};
 use crate::transfer::time_series::{RuleReach, lost_rules, needs_pieces};
 
@@ -87,11 +87,13 @@ impl Writes {
         key: &StoredKey,
         mut empty: impl FnMut(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        if self.is_foreign(KeySlot::of_key(&key.name)) {
+        if self.is_foreign(&key.name) {
             return Ok(());
         }
         // § Without the rule, the later writes to its source would not reach its destination.
-        if let Some(rule) = lost_rules(key, RuleReach::of_cluster(self.group_count(), self.level)).into_iter().next() {
+        let reach = RuleReach::of_cluster(self.group_count(), self.level);
+        if let Some(rule) = lost_rules(key, reach, Spread::in_force().unwrap_or(&Spread::default())).into_iter().next()
+        {
             return Err(ReplayError::LostRule(rule.text).into());
         }
         self.database = key.database;
@@ -173,7 +175,7 @@ impl Writes {
     }
 
     fn add_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
-        if self.is_foreign(target.key_slot) {
+        if command::keys_of(target.row, args).next().is_some_and(|key| self.is_foreign(key)) {
             // A shard may still be deleting the keys that it gave away before this stream began.
             return if target.row.deletes_keys() { Ok(()) } else { Err(ReplayError::SlotMove) };
         }
@@ -190,8 +192,8 @@ impl Writes {
         })
     }
 
-    fn is_foreign(&self, key_slot: KeySlot) -> bool {
-        self.share.as_ref().is_some_and(|share| !share.key_slots.contains(key_slot))
+    fn is_foreign(&self, key: &[u8]) -> bool {
+        self.share.as_ref().is_some_and(|share| !share.key_slots.contains(KeySlot::by_hash(key)))
     }
 
     fn group_count(&self) -> usize {

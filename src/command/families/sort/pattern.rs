@@ -4,7 +4,7 @@ use crate::command::errors::{SortError, WireError};
 use crate::command::families::sort::texts::Texts;
 use crate::command::families::sort::view::View;
 use crate::keyspace::Place;
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Spread};
 
 /// The most bytes of keys and values that BY, and that all GETs together, look up. Patterns can ask for far more than
 /// is stored. § A constant, since replicas must agree on the outcome.
@@ -53,9 +53,12 @@ impl<'a> Pattern<'a> {
     }
 
     /// Whether every key that the pattern can form lies in `key_slot`. § That needs a whole hash tag before the `*`,
-    /// since an element can contain braces.
+    /// since an element can contain braces. At home, it needs a beginning that no spread key has.
     pub fn stays_in(self, key_slot: KeySlot) -> bool {
         let Self::Key { prefix, .. } = self else { return true };
+        if let Some(spread) = Spread::in_force().filter(|_| key_slot == KeySlot::HOME) {
+            return !spread.reaches(prefix);
+        }
         let mut behind_brace = prefix.iter().skip_while(|byte| **byte != b'{').skip(1);
         matches!(behind_brace.position(|byte| *byte == b'}'), Some(1..)) && KeySlot::of_key(prefix) == key_slot
     }

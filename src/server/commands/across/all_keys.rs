@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::command::{FilterError, Row, WireError, table};
+use crate::keyspace::ScanCursor;
 use crate::protocol::{OwnedArgs, Reply};
 use crate::random;
 use crate::server::client::{Flow, Session, growing_reply_bytes_max};
@@ -22,6 +23,8 @@ use crate::slot::{KeySlot, SlotSet};
 
 /// The number of keys that KEYS has the groups visit in one round.
 const KEYS_AT_ONCE: usize = 20_000;
+/// A key slot with more keys takes several rounds, so its cursor shows whether it was begun again.
+const FIRST_KEYS_MAX: usize = KEYS_AT_ONCE;
 /// How long INFO waits for the leaders. Monitoring needs an answer most when the cluster is in trouble.
 const INFO_WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -64,18 +67,22 @@ pub async fn find_keys(
 ) -> Result<(usize, Reply), WireError> {
     let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
     found.set_meter(shared.clients.budget.room.replies.clone());
-    // § A new leader whose build hashes differently starts the unfinished key slot again, and would repeat these keys.
-    let mut unfinished = BTreeSet::<Bytes>::new();
+    // The first keys of the key slot that `position` lies in.
+    let mut first_keys = BTreeSet::<Bytes>::new();
     let scope = ScanScope { command: "keys", key_slot: None };
     loop {
-        let Slice { mut keys, next } = scan_slice(shared, session, scope, position, KEYS_AT_ONCE, filter).await?;
-        keys.retain(|key| !unfinished.contains(key));
+        let Slice { keys, next } = scan_slice(shared, session, scope, position, KEYS_AT_ONCE, filter).await?;
+        // § A new leader whose build hashes differently starts that key slot again, and would repeat keys.
+        if ScanCursor(next).has_restarted(ScanCursor(position)) || keys.iter().any(|key| first_keys.contains(key)) {
+            (count, position, first_keys) = Default::default();
+            found.truncate(0);
+            continue;
+        }
         if next >> 32 != position >> 32 {
-            unfinished.clear();
+            first_keys.clear();
         }
-        if next != 0 {
-            unfinished.extend(keys.iter().filter(|key| u64::from(KeySlot::of_key(key).get()) == next >> 32).cloned());
-        }
+        let unfinished = keys.iter().filter(|key| next != 0 && u64::from(KeySlot::of_key(key).get()) == next >> 32);
+        first_keys.extend(unfinished.take(FIRST_KEYS_MAX - first_keys.len()).cloned());
         count += keys.len();
         let bytes_max = growing_reply_bytes_max(&found, shared);
         append_keys(keys, &mut found, bytes_max)?;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::command::{self, Row, Run, WireError, parse_integer};
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
@@ -78,23 +78,12 @@ fn merge_values(keys: &[&[u8]], parts: &[Covered<Bytes>], reply: &mut Reply) -> 
     for key in keys {
         let slot = KeySlot::of_key(key).slot();
         let part = parts.iter().position(|part| part.slots.contains(slot)).expect("every slot was covered");
-        let value = first_value(&parts[part].value[offsets[part]..]).ok_or(WireError::Misunderstood)?;
+        let rest = &parts[part].value[offsets[part]..];
+        let value = &rest[..value_length(rest).ok_or(WireError::Misunderstood)?];
         reply.append_raw(value);
         offsets[part] += value.len();
     }
     Ok(())
-}
-
-/// The bulk string, null, integer or error at the start of `bytes`, in RESP2 or RESP3.
-fn first_value(bytes: &[u8]) -> Option<&[u8]> {
-    let header = &bytes[..line_length(bytes)?];
-    match header {
-        b"$-1\r\n" | b"_\r\n" | [b':' | b'-', ..] => Some(header),
-        _ => {
-            let length = usize::try_from(parse_integer(header.strip_prefix(b"$")?.trim_ascii_end())?).ok()?;
-            bytes.get(..header.len() + length + 2)
-        }
-    }
 }
 
 fn line_length(bytes: &[u8]) -> Option<usize> {

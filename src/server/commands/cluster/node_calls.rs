@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::acl::DEFAULT_USER;
 use crate::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
-use crate::cluster::{Address, KEY_LEVEL, MetaOp};
+use crate::cluster::{Address, KEY_LEVEL, MetaOp, WantedSpread};
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::files::acl_hash;
@@ -16,6 +16,7 @@ use crate::protocol::{Args, Reply};
 use crate::replication::{Replication, check_resolvable};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{Meeting, Shared};
+use crate::slot::Spread;
 
 const PROTECTED: &str = "DENIED without a password, protected mode lets no node of another host join: give all nodes \
                          the same --requirepass, or --protected-mode no";
@@ -159,10 +160,11 @@ async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String>
     shared.config.check_cluster(2, shared.config.replica_count())?;
     shared.replication.members.check_meeting(&address).await?;
     let config = &shared.config;
+    let spread = WantedSpread { spread: Spread::new(&config.spread), is_cluster_mode: config.cluster_enabled };
     shared
         .replication
         .members
-        .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage)
+        .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage, &spread)
         .await?;
     shared.meeting.send_replace(Some(Meeting { address, asker: None }));
     Ok(())

@@ -13,6 +13,8 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use super::Spread;
+
 /// Number of key slots; compiled into every Redis Cluster client.
 pub const KEY_SLOT_COUNT: usize = 16384;
 /// Number of slots, the unit of ownership and of moves.
@@ -25,7 +27,7 @@ const _: () = assert!(KEY_SLOTS_PER_SLOT == 16 && BLOCK_MASK as usize == KEY_SLO
 
 /// What clients call a slot: 0..16384.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct KeySlot(u16);
+pub struct KeySlot(pub(super) u16);
 
 /// What groups own: 0..1024.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,7 +58,14 @@ static BLOCK_OF_SLOT: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(|| {
 
 impl KeySlot {
     /// The key slot of a key: CRC-16 of its hash tag if it has a non-empty one, else of the whole key.
+    /// In a node with `--spread`, keys without such a prefix have key slot 0, and no other key has.
     pub fn of_key(key: &[u8]) -> Self {
+        Spread::in_force().map_or_else(|| Self::by_hash(key), |spread| spread.key_slot_of(key))
+    }
+
+    /// The key slot that the key has in a Redis Cluster.
+    #[inline]
+    pub(crate) fn by_hash(key: &[u8]) -> Self {
         Self(crc16(hash_tag(key)) % KEY_SLOT_COUNT as u16)
     }
 

@@ -1,0 +1,65 @@
+//! Removes the keys that one shard of a Redis Cluster has sent.
+//!
+//! § With `--spread`, all shards write to the home key slot and the one beside it. A new copy of one shard must not
+//! erase the others' keys, so those two buckets are searched key by key.
+
+use parking_lot::RwLockWriteGuard;
+
+use super::{Bucket, DATABASE_COUNT, Keyspace, Position, SlotState};
+use crate::slot::{KeySlot, Spread};
+
+impl Keyspace {
+    /// Like [`Self::flush`], for the keys whose key slot in a Redis Cluster `is_flushed` accepts. It may take seconds.
+    pub(crate) fn flush_by_hash(&self, is_flushed: &dyn Fn(KeySlot) -> bool, database: Option<u8>, position: Position) {
+        let has_all = KeySlot::all().all(is_flushed);
+        for key_slot in KeySlot::all() {
+            if key_slot <= KeySlot::BESIDE_HOME && Spread::is_on() && !has_all {
+                for number in database.map_or(0..DATABASE_COUNT as u8, |only| only..only + 1) {
+                    self.remove_by_hash(key_slot, is_flushed, number, position);
+                }
+                let _ = self.apply(key_slot, position, |_| ());
+            } else if is_flushed(key_slot) {
+                self.flush_in(key_slot, database, position);
+            }
+        }
+    }
+
+    /// Empties one database of a bucket, or all.
+    pub(crate) fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
+        match database {
+            Some(database) => self.flush_database(key_slot, database, position),
+            None => self.flush(key_slot, position),
+        }
+    }
+
+    /// § The lock is released after each sub-table, and the position stays. So a snapshot that is taken meanwhile is
+    /// followed by a replay of this op, which removes the rest.
+    fn remove_by_hash(
+        &self,
+        key_slot: KeySlot,
+        is_flushed: &dyn Fn(KeySlot) -> bool,
+        database: u8,
+        position: Position,
+    ) {
+        let (cell, mut next) = (&self.cells[key_slot.index()], Some(0));
+        while let Some(hash) = next {
+            let mut outer = cell.bucket.write();
+            if outer.position >= position
+                || outer.state != SlotState::Owned
+                || outer.database(database).is_none_or(Bucket::is_empty)
+            {
+                return;
+            }
+            let bucket = outer.database_mut(database);
+            let table = bucket.table_of(hash);
+            next = bucket.range(table).last.checked_add(1);
+            let records = bucket.tables[table].table.records().iter();
+            let flushed = records.filter(|record| is_flushed(KeySlot::by_hash(record.key())));
+            for (hash, key) in flushed.map(|record| (record.hash, record.shared_key())).rev().collect::<Vec<_>>() {
+                bucket.remove_at(bucket.find(hash, &key).expect("it was found under this lock"));
+            }
+            self.settle(cell, &mut outer);
+            RwLockWriteGuard::unlock_fair(outer);
+        }
+    }
+}
