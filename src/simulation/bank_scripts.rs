@@ -61,7 +61,7 @@ enum Absence {
     SlotMove,
 }
 
-fn run(world: &mut World, tag: &'static str) -> Result<(), String> {
+pub fn run(world: &mut World, tag: &'static str) -> Result<(), String> {
     let (mut bank, probed) = (Bank::new(tag, world.scenario.clients), Rc::new(RefCell::new(Probed::default())));
     let (read, shared) = (OwnedArgs::from_words(&bank.read_command().split(' ').collect::<Vec<_>>()), probed.clone());
     set_probe(Some(Box::new(move |keyspace: &Keyspace, time: Time| shared.borrow_mut().read(&read, keyspace, time))));

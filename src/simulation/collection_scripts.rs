@@ -37,7 +37,7 @@ const MOVE_GAP_MS: u64 = 300;
 const SETTLE_MS_MAX: u64 = 300_000;
 const WAKE_MS_MAX: u64 = 3000;
 
-fn run(world: &mut World, tags: &'static [&'static str]) -> Result<(), String> {
+pub fn run(world: &mut World, tags: &'static [&'static str]) -> Result<(), String> {
     let queues = tags.iter().flat_map(|&tag| KINDS.map(|kind| Queue { kind, tag }));
     let places: Vec<Place> = queues.flat_map(Queue::places).collect();
     let mut clients = QueueClients::new(tags);

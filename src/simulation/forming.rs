@@ -13,6 +13,7 @@ use crate::node;
 use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
 use crate::random;
 use crate::simulation::node::Machine;
+use crate::slot::Spread;
 
 /// Between two rounds of questions.
 pub const ROUND_MS: u64 = 100;
@@ -33,6 +34,8 @@ pub struct Forming {
     file: NodeFile,
     asked: Option<(u64, Answer)>,
     hash_secret: Option<[u64; 4]>,
+    spread: Spread,
+    groups: Option<u32>,
 }
 
 /// How a round ended.
@@ -60,6 +63,8 @@ impl Forming {
             file,
             asked: None,
             hash_secret: machine.hash_secret,
+            spread: config.spread.spread,
+            groups: config.groups,
         }
     }
 
@@ -91,6 +96,7 @@ impl Forming {
             Action::Found(mut plan) | Action::AcceptPlan(mut plan) => {
                 // All machines run this build.
                 plan.set_level(known_level());
+                plan.set_spread(&self.spread, self.groups);
                 self.file.update(Membership::Planned(plan.clone())).expect("writes");
                 self.node.plan = Some(plan);
                 Round::Goes

@@ -51,6 +51,8 @@ mod seeds;
 mod shortage_scripts;
 mod silent_leader;
 mod slow_disks;
+mod split_clients;
+mod spread_scripts;
 mod standby_scripts;
 mod total;
 mod whole;

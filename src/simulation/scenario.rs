@@ -17,6 +17,8 @@ pub struct Scenario {
     pub groups: Option<u32>,
     pub replicas: u32,
     pub clients: ClientKind,
+    /// The prefix of `--spread`.
+    pub spread: Option<&'static str>,
     pub election_ms_max: u64,
     /// 0 for the default.
     pub park_ms_max: u64,
@@ -71,6 +73,7 @@ impl Scenario {
             groups: None,
             replicas: 3,
             clients: ClientKind::Cluster,
+            spread: None,
             election_ms_max: 400,
             park_ms_max: 0,
             storage: Storage::Disk,

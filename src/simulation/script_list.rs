@@ -31,13 +31,14 @@ use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::simulation::spread_scripts::{HOME_BANK, HOME_COLLECTIONS, REFUSED_PARTS, SPLIT_TRANSACTIONS};
 use crate::simulation::standby_scripts::{
     STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 82] = [
+pub const SCRIPTS: [Scenario; 86] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -120,4 +121,8 @@ pub const SCRIPTS: [Scenario; 82] = [
     STANDBY_PROMOTIONS,
     STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
+    HOME_BANK,
+    HOME_COLLECTIONS,
+    SPLIT_TRANSACTIONS,
+    REFUSED_PARTS,
 ];

@@ -26,6 +26,7 @@ use crate::simulation::search_scripts::SEARCHES;
 use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
 use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::simulation::spread_scripts::{HOME_BANK, REFUSED_PARTS, SPLIT_TRANSACTIONS};
 use crate::simulation::standby_scripts::{
     STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
@@ -213,6 +214,14 @@ fn a_standby_ends_with_the_data_of_its_source() {
 #[test]
 fn a_standby_is_promoted_without_a_lost_write_or_two_primaries() {
     for script in [STANDBY_CANCELS, STANDBY_PROMOTIONS] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
+    print();
+}
+
+#[test]
+fn with_spread_home_keys_stay_atomic_and_split_transactions_report_what_happened() {
+    for script in [REFUSED_PARTS, SPLIT_TRANSACTIONS, HOME_BANK] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
     }
     print();

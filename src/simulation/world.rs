@@ -22,6 +22,7 @@ use crate::simulation::late::OldMoves;
 use crate::simulation::network::Network;
 use crate::simulation::node::{Machine, REMOVED};
 use crate::simulation::scenario::Scenario;
+use crate::slot::{Slot, Spread};
 
 pub use deeds::Answer;
 
@@ -53,6 +54,8 @@ pub struct World {
 /// What a fault leaves to be done.
 pub enum Later {
     Kill(usize),
+    /// The node that then leads the slot's group, if any, is killed and soon started again.
+    CrashLeaderOf(Slot),
     Start(usize),
     Resume(usize),
     /// The disk has space again.
@@ -126,6 +129,7 @@ fn with_world<T>(
     crate::clock::simulated::pause_behind_leases(0);
     crate::raft::set_interleaving(false);
     crate::group::set_probe(None);
+    Spread::default().put_into_force().expect("a test may change its prefixes");
     seed(None);
     crate::clock::simulated::set(None);
     outcome.map_err(|error| format!("seed {number}: {error}"))
@@ -335,6 +339,12 @@ impl Later {
     fn run(self, world: &mut World) {
         match self {
             Self::Kill(node) => world.kill(node),
+            Self::CrashLeaderOf(slot) => {
+                let Some(node) = world.owner(slot).and_then(|group| world.leader(group)) else { return };
+                world.kill(node);
+                world.later(50, 500, Self::Start(node));
+                world.count("kill");
+            }
             Self::Start(node) => world.start(node),
             Self::Resume(node) => world.resume(node),
             Self::EmptyDisk(node) => world.machines[node].empty_disk(),
