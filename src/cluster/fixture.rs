@@ -45,3 +45,10 @@ pub(crate) fn memory_topology(nodes: usize, groups: u32, replicas: u32) -> Topol
     topology.settings.hash_check = super::Settings::hash_check_for(crate::config::Storage::Memory);
     topology
 }
+
+/// With `--spread cache:`, and one group for each node.
+pub(crate) fn spread_plan(nodes: usize) -> FoundingPlan {
+    let mut plan = plan(nodes, 0, 3);
+    plan.set_spread(&crate::slot::Spread::new(&["cache:".to_owned()]), None);
+    plan
+}

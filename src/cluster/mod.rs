@@ -40,6 +40,8 @@ mod receivers;
 mod route;
 mod settings;
 mod spread;
+#[cfg(test)]
+mod spread_tests;
 mod status;
 mod topology;
 mod users;
@@ -53,7 +55,7 @@ pub use events::Event;
 #[cfg(test)]
 pub(crate) use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
-    topology as fixture_topology,
+    spread_plan as fixture_spread_plan, topology as fixture_topology,
 };
 pub(crate) use followed::{FollowSource, Followed, Halt, STREAM_COUNT_MAX, STREAMS_LEVEL, Stream};
 pub(crate) use following::{FollowStatus, LinkState, LinkStatus, StreamStatus};

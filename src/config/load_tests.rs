@@ -202,7 +202,8 @@ fn the_values_in_the_documented_file_are_the_defaults() {
     let text = text.replace("\nrequirepass-file", "\n#").replace("\nsentinel-password-file", "\n#");
     for left_out in ["join = ", "initial-cluster = "] {
         let rest: Vec<&str> = text.lines().filter(|line| !line.starts_with(left_out)).collect();
-        load_from(&rest.join("\n"), &[], &[]).unwrap();
+        // The example of spread needs plain mode.
+        load_from(&rest.join("\n"), &[], &["--cluster-enabled", "no"]).unwrap();
     }
 }
 
@@ -212,4 +213,32 @@ fn several_of_bind_add_up_and_replace_those_of_weaker_sources() {
     let bound = |flags| format!("{:?}", load_from(file, &environment, flags).unwrap().config.bind);
     assert_eq!(bound(&[]), "[127.0.0.3]");
     assert_eq!(bound(&["--bind", "127.0.0.4", "--bind=::1"]), "[127.0.0.4, ::1]");
+}
+
+#[test]
+fn the_prefixes_of_one_source_add_up_and_replace_those_of_weaker_sources() {
+    let (file, environment) = ("cluster-enabled = false\nspread = ['a', 'b']", [("KVORUM_SPREAD", "c,d")]);
+    let flags = ["--spread", "e", "--spread=f,g"];
+    assert_eq!(load_from(file, &[], &[]).unwrap().config.spread, ["a", "b"]);
+    assert_eq!(load_from(file, &environment, &[]).unwrap().config.spread, ["c", "d"]);
+    assert_eq!(load_from(file, &environment, &flags).unwrap().config.spread, ["e", "f", "g"]);
+    assert!(load_from("spread = []", &[], &[]).unwrap().config.spread.is_empty());
+}
+
+#[test]
+fn prefixes_that_cannot_work_are_refused() {
+    assert!(message("", &[], &["--spread", "a"]).contains("give cluster-enabled no"));
+    let file = |list: &str| format!("cluster-enabled = false\nspread = [{list}]");
+    let repeated = |bytes: usize, count: usize| file(&format!("'{}',", "a".repeat(bytes)).repeat(count));
+    load_from(&repeated(256, 64), &[], &[]).unwrap();
+    for (file, expected) in [
+        (file("'a', ''"), "an empty prefix"),
+        (file("'a*'"), "is a pattern"),
+        (file("'a b'"), "has a space"),
+        (repeated(257, 1), "at most 256 bytes"),
+        (repeated(1, 65), "at most 64 prefixes"),
+    ] {
+        let text = message(&file, &[], &[]);
+        assert!(text.contains(expected), "{file}: {text}");
+    }
 }

@@ -286,3 +286,10 @@ fn only_a_raised_lua_time_limit_changes_the_time_limit_of_scripts() {
         assert_eq!(ConfigTable::new(&from_file(file).config).tunables().script_time_limit_ms, limit_ms, "{file}");
     }
 }
+
+#[test]
+fn the_lines_of_spread_add_up_and_a_flag_replaces_them() {
+    let text = "spread a: b:\nspread c:";
+    assert_eq!(shown(&from_file(text), "spread"), "a:,b:,c:");
+    assert_eq!(shown(&start(&[("redis.conf", text)], "redis.conf|--spread|d:").unwrap(), "spread"), "d:");
+}

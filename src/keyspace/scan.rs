@@ -193,3 +193,19 @@ fn draw_key(bucket: &Bucket, dice: &mut Dice, time: Time) -> Option<Bytes> {
     let is_due = record.gone_at().is_some_and(|at| at <= time.stamp.max(time.clock));
     (!is_due).then(|| record.shared_key())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_tag_inside_the_same_key_slot_shows_a_restart() {
+        let earlier = ScanCursor::at(0, 0x5123);
+        for (key_slot, hash, expected) in
+            [(0, 0x1456, true), (0, 0x9456, true), (0, 0x9123, false), (1, 0x1456, false), (0, 0, false)]
+        {
+            assert_eq!(ScanCursor::at(key_slot, hash).has_restarted(earlier), expected, "{key_slot} {hash:x}");
+        }
+        assert!(!earlier.has_restarted(ScanCursor::default()));
+    }
+}

@@ -63,3 +63,54 @@ impl Keyspace {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::{HashSecret, ScanCursor, Value};
+    use crate::slot::Slot;
+
+    fn check(keyspace: &Keyspace, expected: [&[String]; 2]) {
+        for (database, keys) in (0..).zip(expected) {
+            let mut found = Vec::new();
+            keyspace.scan_database(database, ScanCursor::default(), |_| true, usize::MAX, &mut |key, _| {
+                found.push(String::from_utf8_lossy(key).into_owned());
+            });
+            found.sort_unstable();
+            assert_eq!(found, keys, "database {database}");
+            assert_eq!(keyspace.key_counts(database).keys, keys.len() as u64);
+        }
+    }
+
+    #[test]
+    fn the_flush_of_one_shard_keeps_the_home_keys_of_the_others() {
+        Spread::new(&["cache:".to_owned()]).put_into_force().unwrap();
+        let (keyspace, at) = (Keyspace::new(HashSecret([1, 2, 3, 4])), |index| Position { index, op: 0 });
+        Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+        let mut all: Vec<String> = (0..5000).map(|number| format!("home:{number}")).collect();
+        // The last key hashes to the home key slot, and lies beside it.
+        all.extend((0..100).map(|number| format!("cache:{number}")).chain(["cache:{3560}".to_owned()]));
+        all.sort_unstable();
+        for (index, key) in (1..).zip(all.iter().map(String::as_bytes)) {
+            let _ = keyspace.apply(KeySlot::of_key(key), at(index), |bucket| {
+                (0..2).for_each(|database| bucket.database_mut(database).insert(key, Value::Slice(b"v"), None));
+            });
+        }
+        assert!(keyspace.read(KeySlot::HOME, |bucket| bucket.tables.len()) > 2);
+        // So many keys go that sub-tables merge meanwhile.
+        let is_flushed = |key_slot: KeySlot| key_slot.get() % 16 != 1;
+        let kept: Vec<String> =
+            all.iter().filter(|key| !is_flushed(KeySlot::by_hash(key.as_bytes()))).cloned().collect();
+
+        keyspace.flush_by_hash(&is_flushed, Some(1), at(10_000));
+        check(&keyspace, [&all[..], &kept[..]]);
+        // An op at the same position is a replay.
+        keyspace.flush_by_hash(&is_flushed, None, at(10_000));
+        check(&keyspace, [&all[..], &kept[..]]);
+        keyspace.flush_by_hash(&is_flushed, None, at(10_001));
+        check(&keyspace, [&kept[..], &kept[..]]);
+        keyspace.flush_by_hash(&|_| true, None, at(10_002));
+        assert_eq!(keyspace.counters().keys, 0);
+        Spread::default().put_into_force().unwrap();
+    }
+}

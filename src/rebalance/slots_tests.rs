@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::{MoveEnd, fixture_info, fixture_node as node, fixture_topology};
+use crate::cluster::{MoveEnd, fixture_info, fixture_node as node, fixture_spread_plan, fixture_topology};
 
 fn apply(topology: &mut Topology, op: &MetaOp) {
     topology.apply(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));
@@ -391,4 +391,22 @@ fn batches_are_smaller_where_clients_leave_little_room() {
         }
     });
     assert_eq!(sizes, [BATCH, CROWDED_BATCH]);
+}
+
+#[test]
+fn the_other_slots_are_evened_out_around_a_heavy_home_slot() {
+    let (home, mut bytes) = (KeySlot::HOME.slot(), vec![1 << 20; SLOT_COUNT]);
+    bytes[home.index()] = 200 << 20;
+    bytes[home.index() + 1..][..4].fill(100 << 20);
+    let weights = SlotWeights::new(&bytes, &[]);
+    let mut hashed = fixture_topology(3, 0, 3);
+    carry_out(&mut hashed, &weights);
+    assert_ne!(hashed.group_of(home), GroupId(3), "without prefixes, the heaviest slot moves");
+
+    let mut topology = fixture_spread_plan(3).topology().clone();
+    carry_out(&mut topology, &weights);
+    assert_eq!(topology.group_of(home), GroupId(3));
+    for group in topology.groups().keys() {
+        assert!((3.0 * load(&topology, &weights, *group) - 1.0).abs() < UNEVEN, "group {group}");
+    }
 }
