@@ -112,7 +112,11 @@ impl TransferError {
 /// What to do about an append-only file that cannot be replayed.
 fn way_round(error: &ReplayError) -> &'static str {
     match error {
-        ReplayError::Io(_) | ReplayError::Rdb(_) | ReplayError::AcrossSlots(_) | ReplayError::SlotMove => "",
+        ReplayError::Io(_)
+        | ReplayError::Rdb(_)
+        | ReplayError::AcrossSlots(_)
+        | ReplayError::KeysApart(_)
+        | ReplayError::SlotMove => "",
         ReplayError::Damaged { .. } | ReplayError::CutOff => {
             ". Redis refuses such a file too. Keep a copy, and see what `redis-check-aof --fix` can save: it drops all \
              writes after the damage"

@@ -1,5 +1,5 @@
 //! Starts, ends and reports the following of a Redis from any node, by asking the leader of the cluster's only group.
-//! With several groups, or for a Redis Cluster, `streams.rs` takes over.
+//! With several groups or `--spread`, or for a Redis Cluster, `streams.rs` takes over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{FollowSource, FollowStatus, STREAMS_LEVEL};
+use crate::cluster::{FollowSource, FollowStatus, STREAMS_LEVEL, Topology};
 use crate::command::OpCode;
 use crate::group::{FollowFence, FollowOp, Group};
 use crate::raft::Ask;
@@ -37,7 +37,7 @@ pub(crate) enum FollowChange {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum FollowError {
-    #[error("this setting is for a cluster with one group; remove it, and run `kvorum migrate`")]
+    #[error("this setting is for a cluster with one group and without spread; remove it, and run `kvorum migrate`")]
     SeveralGroups,
     #[error("this cluster has keys or functions, which following would delete; run FLUSHALL and FUNCTION FLUSH first")]
     NotEmpty,
@@ -86,12 +86,11 @@ impl ClusterSettings {
         let generation = loop {
             let topology = self.replicas.newest_topology();
             let has_followed = topology.followed().generation > 0;
-            let is_sharded = topology.groups().len().max(topology.target_group_count()) > 1;
             let needs_streams = match change {
                 FollowChange::StartCluster(_) => true,
                 FollowChange::StartOnce(_) => has_followed,
                 FollowChange::Start(_) | FollowChange::End => {
-                    topology.follows_streams() || (is_sharded && self.follow_status().await.is_none())
+                    topology.follows_streams() || (is_sharded(&topology) && self.follow_status().await.is_none())
                 }
             };
             let outcome = if needs_streams {
@@ -178,7 +177,7 @@ impl ClusterSettings {
         let topology = self.replicas.newest_topology();
         if self.replicas.level() < OpCode::FOLLOW.level() {
             Err(FollowError::Level)
-        } else if topology.groups().len() > 1 || topology.target_group_count() > 1 {
+        } else if is_sharded(&topology) {
             Err(FollowError::SeveralGroups)
         } else if group.keyspace().counters().keys > 0 || topology.libraries().iter().next().is_some() {
             Err(FollowError::NotEmpty)
@@ -197,6 +196,11 @@ impl ClusterSettings {
         let leader = self.routes.leader_of(first_key_slot())?;
         postcard::from_bytes(&self.peers.ask(leader, kind, body, wait).await.ok()?).ok()
     }
+}
+
+/// § With `--spread`, a single group has the rules of several, because a node that joins brings another group.
+fn is_sharded(topology: &Topology) -> bool {
+    topology.groups().len().max(topology.target_group_count()) > 1 || !topology.spread().is_empty()
 }
 
 fn first_key_slot() -> KeySlot {

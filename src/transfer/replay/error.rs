@@ -33,6 +33,8 @@ pub enum ReplayError {
     LostRule(String),
     #[error("{0} reaches several key slots, which needs a cluster with one group")]
     AcrossSlots(String),
+    #[error("{0} joins keys that the setting spread keeps apart; found a cluster without their prefix")]
+    KeysApart(String),
     #[error("the source is moving slots")]
     SlotMove,
 }

@@ -37,7 +37,9 @@ impl Share {
     /// wherever they happen to lie, as it would for the application after the cut-over.
     pub(super) fn divide(&self, row: &Row, args: &Args<'_>) -> Result<Vec<OwnedArgs>, ReplayError> {
         if !matches!(row.name, "del" | "unlink" | "mset" | "json.mset" | "ts.madd") {
-            return Err(ReplayError::AcrossSlots(row.name.to_uppercase()));
+            let error =
+                if self.topology.spread().is_empty() { ReplayError::AcrossSlots } else { ReplayError::KeysApart };
+            return Err(error(row.name.to_uppercase()));
         }
         let (words, mut parts) = (args.iter().collect::<Vec<_>>(), SortedMap::<GroupId, Vec<&[u8]>>::new());
         for of_key in words[1..].chunks(row.keys.step as usize) {

@@ -149,7 +149,8 @@ impl Writes {
                 let trimmed = without_trim_limit(row, args);
                 let args = &trimmed.as_ref().map_or(*args, OwnedArgs::args);
                 let target = target_of(row, args).map_err(|error| ReplayError::failed(row.name, error))?;
-                let Some(share) = self.share.as_ref().filter(|_| target.is_joint && self.group_count() > 1) else {
+                let is_divided = target.is_joint && (self.group_count() > 1 || Spread::is_on());
+                let Some(share) = self.share.as_ref().filter(|_| is_divided) else {
                     return self.add_write(target, args, now);
                 };
                 for part in share.divide(row, args)? {
