@@ -9,6 +9,7 @@ use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
+use super::prefixes::list_prefixes;
 use super::settings::restore_settings;
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
@@ -42,6 +43,9 @@ pub struct ImportFlags {
     /// Check the source and write nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Only list the source's largest key prefixes, to choose a value for --spread. Needs no cluster.
+    #[arg(long)]
+    list_prefixes: bool,
     /// Where to keep the copy of a running source or a pipe during the import [default: TMPDIR, else /tmp].
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -53,6 +57,9 @@ pub struct ImportFlags {
 
 /// Returns the text to print.
 pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
+    if flags.list_prefixes {
+        return open_sources(flags).and_then(|(dumps, _)| list_prefixes(&dumps)).map_err(|error| error.to_string());
+    }
     let untouched = |error: TransferError| format!("{error}\nNo keys were imported.");
     let (mut target, dumps, mut findings) = prepare(flags, access).map_err(untouched)?;
     let settings = flags.with_settings.then(|| take_settings(&mut findings)).transpose().map_err(untouched)?;
@@ -101,6 +108,15 @@ impl ImportFlags {
 /// Everything that comes before the first write.
 fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, Findings), TransferError> {
     let mut target = Target::connect(&flags.node, access)?;
+    let (dumps, indexes) = open_sources(flags)?;
+    let findings = check(&dumps, indexes, flags.existing(), &mut target)?;
+    match findings.unsupported().filter(|_| !flags.skip_unsupported) {
+        Some(kinds) => Err(TransferError::Unsupported(kinds)),
+        None => Ok((target, dumps, findings)),
+    }
+}
+
+fn open_sources(flags: &ImportFlags) -> Result<(Vec<Dump>, FoundIndexes), TransferError> {
     let (mut dumps, temp_dir) = (Vec::new(), flags.temp_dir.clone().unwrap_or_else(std::env::temp_dir));
     let mut indexes = FoundIndexes::default();
     for source in &flags.sources {
@@ -111,11 +127,7 @@ fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, F
             dumps.push(Dump::open(Path::new(source), &temp_dir)?);
         }
     }
-    let findings = check(&dumps, indexes, flags.existing(), &mut target)?;
-    match findings.unsupported().filter(|_| !flags.skip_unsupported) {
-        Some(kinds) => Err(TransferError::Unsupported(kinds)),
-        None => Ok((target, dumps, findings)),
-    }
+    Ok((dumps, indexes))
 }
 
 fn take_settings(findings: &mut Findings) -> Result<CarriedSettings, TransferError> {

@@ -8,6 +8,7 @@
 //! | `recover`, `images` | a backup from data directories; writing keys that this process holds |
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
+//! | `prefixes` | listing a source's largest key prefixes |
 //! | `settings` | restoring the users and settings that a backup carries |
 //! | `indexes`, `index_info` | creating the search indexes of a source; reading their definitions from FT.INFO |
 //! | `large`, `rebuild` | loading a large value in pieces |
@@ -44,6 +45,7 @@ mod layout;
 mod load;
 mod migrate;
 mod pieces;
+mod prefixes;
 mod rebuild;
 mod recover;
 mod replay;

@@ -23,7 +23,7 @@ use crate::tls::{Connector, IdentityFiles};
 
 const HEADING: &str = "Running source";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct SourceLogin {
     /// The source's password, unless its address has one. Prefer the variable: flags are visible in process lists.
     #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true, help_heading = HEADING)]
@@ -92,6 +92,12 @@ pub fn fetch_dumps(
         indexes.read_from(&mut source.connect(&url.address)?)?;
     }
     Ok(dumps)
+}
+
+impl From<SourceLogin> for SourceFlags {
+    fn from(login: SourceLogin) -> Self {
+        Self { login, scan: false }
+    }
 }
 
 impl SourceLogin {

@@ -18,7 +18,8 @@ use crate::transfer::check::Existing;
 use crate::transfer::error::TransferError;
 use crate::transfer::indexes::FoundIndexes;
 use crate::transfer::layout::{SourceCluster, recorded};
-use crate::transfer::source::SourceLogin;
+use crate::transfer::prefixes::list_prefixes;
+use crate::transfer::source::{SourceLogin, fetch_dumps};
 use crate::transfer::target::Target;
 
 #[derive(Debug, Args)]
@@ -36,6 +37,10 @@ pub struct MigrateFlags {
     /// Compare neither the keys nor their number.
     #[arg(long)]
     skip_comparison: bool,
+    /// Only list the source's largest key prefixes, to choose a value for --spread. Needs no cluster, but room for a
+    /// snapshot of the source in TMPDIR.
+    #[arg(long, conflicts_with = "yes")]
+    list_prefixes: bool,
     #[command(flatten)]
     login: SourceLogin,
     #[command(flatten)]
@@ -44,9 +49,17 @@ pub struct MigrateFlags {
 
 /// Returns the last text to print.
 pub fn migrate(flags: &MigrateFlags, access: &Access) -> Result<String, String> {
+    if flags.list_prefixes {
+        return prefixes_of_source(flags).map_err(|error| error.to_string());
+    }
     let (mut sides, login) = connect(flags, access).map_err(|error| format!("{error}\n{NOT_CUT_OVER}"))?;
     let mut attempt = Attempt::default();
     run(flags, &mut sides, &login, &mut attempt).map_err(|error| attempt.fail(&error, &mut sides, &flags.node))
+}
+
+fn prefixes_of_source(flags: &MigrateFlags) -> Result<String, TransferError> {
+    let url = SourceUrl::parse(&flags.url).ok_or(TransferError::Url)?;
+    list_prefixes(&fetch_dumps(&url, &flags.login.clone().into(), &std::env::temp_dir(), &mut FoundIndexes::default())?)
 }
 
 /// Also returns how to log in to the source.
