@@ -141,8 +141,9 @@ enum ClusterCommand {
     MoveSlots(MoveSlotsFlags),
     /// Change the number of groups while the cluster keeps serving.
     ///
-    /// With one group, commands, transactions and scripts may use keys of any slots. With more, writes spread over the
-    /// nodes. The command shows progress. Interrupting it does not stop the change; set another count for that.
+    /// With one group, commands, transactions and scripts may use keys of any slots, unless --spread is set. With more,
+    /// writes spread over the nodes. The command shows progress. Interrupting it does not stop the change; set another
+    /// count for that.
     SetGroups(SetGroupsFlags),
     /// Make a standby take the writes, and turn its source into its standby.
     ///
@@ -198,6 +199,9 @@ pub struct LocalFlags {
     /// With no, every node presents itself as one Redis server, so clients need no cluster support [default: yes].
     #[arg(long, value_enum, value_name = "YES|NO", hide_possible_values = true, ignore_case = true)]
     pub cluster_enabled: Option<YesNo>,
+    /// Spread only keys with these prefixes over the groups. May be repeated, and needs --cluster-enabled no.
+    #[arg(long, value_name = "PREFIX,...")]
+    pub spread: Vec<String>,
     /// Also start a proxy, on the port after the last node's.
     #[arg(long)]
     pub proxy: bool,

@@ -152,6 +152,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
         let name = if is_proxy { "proxy".to_owned() } else { node_directory_name(index + 1) };
         let mut words = flags.server_flags.clone();
         words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
+        words.extend(flags.spread.iter().map(|prefixes| format!("--spread={prefixes}")));
         words.extend([
             format!("--port={}", flags.port + index),
             format!("--data-dir={}", dir.join(&name).display()),
@@ -386,7 +387,15 @@ mod tests {
 
     fn flags(nodes: u16, more: &[&str]) -> LocalFlags {
         let server_flags = more.iter().map(|flag| (*flag).to_string()).collect();
-        LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), cluster_enabled: None, proxy: false, server_flags }
+        LocalFlags {
+            nodes,
+            port: 7001,
+            dir: PathBuf::from("/d"),
+            cluster_enabled: None,
+            spread: Vec::new(),
+            proxy: false,
+            server_flags,
+        }
     }
 
     #[test]
@@ -408,6 +417,15 @@ mod tests {
         assert_eq!(configs[0].initial_cluster.len(), 3);
         assert!(configs.iter().all(|config| config.initial_cluster == configs[0].initial_cluster));
         assert!(configs.iter().all(|config| config.exit_with_parent && config.appendfsync.to_string() == "no"));
+    }
+
+    #[test]
+    fn the_prefixes_go_to_the_nodes_and_not_to_the_proxy() {
+        let spread = vec!["a:".to_owned(), "b:,c:".to_owned()];
+        let given = LocalFlags { spread, proxy: true, ..flags(1, &["--cluster-enabled=no"]) };
+        let plans = plan_nodes(&given, Path::new("/d"));
+        assert_eq!(load_settings(&plans[0].flags).unwrap().config.spread, ["a:", "b:", "c:"]);
+        assert!(load_proxy_settings(&flags_for_proxy(&plans[1].flags)).unwrap().config.spread.is_empty());
     }
 
     #[test]

@@ -35,6 +35,8 @@ REFUSED = {
     "userId=0": "userId",
     "tls.enabled=true": "tls.existingSecret",
     "mode=cluster,sentinel.enabled=true": "mode=plain",
+    "mode=cluster,spread={cache:}": "spread needs mode=plain",
+    "spread={cache:*}": "spread",
     "history=1h,storage.type=memory": "storage.type=disk",
     "zones.enabled=true,size=6": "Kubernetes 1.35",
 }
@@ -112,6 +114,13 @@ def check_standby() -> None:
     assert {"name": "KVORUM_STANDBY_OF", "valueFrom": source} in pod["containers"][0]["env"]
 
 
+def check_spread() -> None:
+    for prefixes, expected in ([":1:", "$(cache)"], ":1:,$$(cache)"), ([], None), (None, None):
+        (container,) = pod_templates(render(MINIMAL | {"spread": prefixes}))[0]["spec"]["containers"]
+        assert {entry["name"]: entry.get("value") for entry in container["env"]}.get("KVORUM_SPREAD") == expected
+    ok("helm: the nodes get the prefixes to spread")
+
+
 def check_memory(objects: Objects, maxmemory: str | None) -> None:
     (container,) = pod_templates(objects)[0]["spec"]["containers"]
     assert container["resources"]["limits"] == {"memory": "2Gi"}
@@ -152,5 +161,6 @@ def check(network: Network) -> None:
         check_memory(render(MINIMAL | {"memory": {"maxmemory": value}}), str(value))
     check_spilling()
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")
+    check_spread()
     check_standby()
     ok("helm: a standby's source comes from a Secret")

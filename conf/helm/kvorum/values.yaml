@@ -12,9 +12,13 @@ image:
 # Number of nodes: 1, or 3 to 256. Before you lower it, remove the last pods' nodes with `kvorum cluster remove-node`.
 size: 3
 
-# plain    any Redis client can use the Service, and one node leads all writes
+# plain    any Redis client can use the Service, and one node leads all writes unless spread is set
 # cluster  cluster clients spread their writes over all nodes; they must run inside Kubernetes
 mode: plain
+
+# The key prefixes of a cache that outgrows one node, such as ["cache:"]. Only those keys are spread over all nodes.
+# Needs plain mode, and is fixed at the installation. A standby takes its source's prefixes.
+spread: []
 
 # Set one of the two. There is no default password.
 auth:

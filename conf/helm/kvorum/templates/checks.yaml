@@ -8,6 +8,9 @@
 {{- if and .Values.sentinel.enabled (eq .Values.mode "cluster") }}
 {{- fail "sentinel.enabled needs mode=plain, because Sentinel clients cannot follow redirections" }}
 {{- end }}
+{{- if and .Values.spread (eq .Values.mode "cluster") }}
+{{- fail "spread needs mode=plain, because cluster clients compute each key's slot themselves" }}
+{{- end }}
 {{- if and .Values.history (eq .Values.storage.type "memory") }}
 {{- fail "history needs storage.type=disk" }}
 {{- end }}

@@ -74,6 +74,9 @@ spec:
             - {name: KVORUM_ANNOUNCE_HOST, value: "$(POD_NAME).{{ $domain }}"}
             - {name: FOUNDERS, value: {{ join "," $founders | quote }}}
             - {name: KVORUM_CLUSTER_ENABLED, value: {{ include "kvorum.word" (eq .Values.mode "cluster") }}}
+            {{- with .Values.spread }}
+            - {name: KVORUM_SPREAD, value: {{ include "kvorum.word" (join "," .) }}}
+            {{- end }}
             - {name: KVORUM_REQUIREPASS_FILE, value: /run/secrets/kvorum/password}
             {{- if $authorities }}
             - {name: SSL_CERT_FILE, value: /run/authorities/ca.crt}
