@@ -167,7 +167,9 @@ fn describe(status: &ClusterStatus, lost: &[GroupStatus]) -> String {
         let Homes { up, missing } = homes(status, group);
         let [slots, up, missing] = [ranges(std::slice::from_ref(group)), up.join(", "), missing.join(", ")]
             .map(|list| if list.is_empty() { "none".to_owned() } else { list });
-        format!("Group {} has lost its quorum. Slots: {slots}. Up: {up}. Missing: {missing}.", group.id)
+        let is_home = status.spread.as_ref().is_some_and(|spread| spread.home_group == group.id);
+        let home = if is_home { ", with all keys that are not spread" } else { "" };
+        format!("Group {} has lost its quorum. Slots: {slots}{home}. Up: {up}. Missing: {missing}.", group.id)
     };
     lost.iter().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -96,7 +96,7 @@ pub use status::{
     ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
     ProxyStatus, ReplicaStatus,
 };
-pub(crate) use status::{Fullness, NodeCondition, SPLIT_ADVICE};
+pub(crate) use status::{Fullness, NodeCondition, SPLIT_ADVICE, SpreadStatus};
 pub(crate) use topology::LATEST_LEVEL;
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,

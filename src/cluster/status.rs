@@ -60,6 +60,20 @@ pub struct ClusterStatus {
     /// From the asked node, and from each server that answers. Releases before 0.5 report none.
     #[serde(default)]
     pub(crate) conditions: Vec<NodeCondition>,
+    /// `None` without `--spread`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spread: Option<SpreadStatus>,
+}
+
+/// The sizes are those of one copy in memory. Each is `None` unless all leaders that it depends on have answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SpreadStatus {
+    pub prefixes: Vec<String>,
+    pub home_group: u32,
+    pub home_keys: Option<u64>,
+    pub home_bytes: Option<u64>,
+    pub spread_keys: Option<u64>,
+    pub spread_bytes: Option<u64>,
 }
 
 /// What only a node itself knows about its health. § The verdict and the alerts' gauges are both made from this, so

@@ -245,6 +245,18 @@ impl Keyspace {
         })
     }
 
+    /// With `--spread`: the keys and bytes at home, if that bucket is owned, and those of the other owned buckets.
+    pub(crate) fn home_and_spread_sizes(&self) -> (Option<(u64, u64)>, (u64, u64)) {
+        // The totals are read under the lock, so that no write at home counts as spread.
+        self.read(KeySlot::HOME, |bucket| {
+            let is_owned = bucket.state == SlotState::Owned;
+            let sizes = bucket.databases().filter(|_| is_owned).map(|database| database.size);
+            let home = sizes.fold((0, 0), |(keys, bytes), size| (keys + u64::from(size.keys), bytes + size.bytes));
+            let spread = (self.counters().keys.saturating_sub(home.0), count_of(&self.bytes).saturating_sub(home.1));
+            (is_owned.then_some(home), spread)
+        })
+    }
+
     /// The state of a slot's first bucket; all 16 change together but for a moment.
     pub fn slot_state(&self, slot: Slot) -> SlotState {
         let first = slot.key_slots().next().expect("a slot has sixteen key slots");

@@ -8,7 +8,7 @@ use comfy_table::{Table, presets};
 
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, PairStatus,
-    PromotionStep, ReplicaStatus, RoleName,
+    PromotionStep, ReplicaStatus, RoleName, SpreadStatus,
 };
 use crate::collections::{CollectTree, SortedMap};
 use crate::config::{Storage, TimeSpan};
@@ -49,6 +49,7 @@ pub fn table(status: &ClusterStatus) -> String {
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
     }
+    status.spread.iter().for_each(|spread| line(format_args!("{}", spread_text(spread))));
     if status.nodes.len() == 1 && status.replicas > 1 {
         line(format_args!("only 1 of {} replicas, until more nodes join", status.replicas));
     }
@@ -91,6 +92,16 @@ pub(crate) fn pair_text(pair: &PairStatus) -> String {
     let unsettled = (!pair.is_settled).then_some("not every group has confirmed that role");
     let trouble = link.and_then(|link| link.trouble.as_deref()).or(pair.trouble.as_deref()).or(unsettled);
     [Some(role.as_str()), step, trouble].into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn spread_text(spread: &SpreadStatus) -> String {
+    let size = |figures: Option<(u64, u64)>| match figures {
+        Some((keys, used_bytes)) => format!("{keys} key(s), {}", memory_text(NodeMemory { used_bytes, max_bytes: 0 })),
+        None => "?".to_owned(),
+    };
+    let (home, others) =
+        (size(spread.home_keys.zip(spread.home_bytes)), size(spread.spread_keys.zip(spread.spread_bytes)));
+    format!("at home in group {}: {home}\nspread by {:?}: {others}", spread.home_group, spread.prefixes.join(","))
 }
 
 fn node_table(status: &ClusterStatus) -> String {
@@ -145,7 +156,7 @@ pub fn group_count_text(status: &ClusterStatus, count: &GroupCountStatus) -> Str
         text += &format!("; {} to be dissolved, with {slots} slot(s) left to move", groups - target);
     } else if groups < target {
         text += &format!("; {} to be made", target - groups);
-    } else if count.setting == GroupCount::Auto && !count.plain_nodes.is_empty() {
+    } else if count.setting == GroupCount::Auto && !count.plain_nodes.is_empty() && status.spread.is_none() {
         text += &format!("; none is added, because --cluster-enabled is no on {}", count.plain_nodes.join(", "));
     }
     let down = status.nodes.iter().filter(|node| is_down(node.state)).map(|node| node.address.as_str());
@@ -375,6 +386,7 @@ pub fn example() -> ClusterStatus {
         following: None,
         streams: Vec::new(),
         pair: None,
+        spread: None,
         conditions: Vec::new(),
         proxies: Vec::new(),
         storage: Storage::Disk,
@@ -492,6 +504,16 @@ a move from group 1 is tried again: group 2 has no leader now
         assert_eq!(hindrance(&status, &id).as_deref(), Some(late), "it is to take the vote in the meta group");
         status.groups[0].replicas[0].voter = false;
         assert_eq!(hindrance(&status, &id), None);
+    }
+
+    #[test]
+    fn with_spread_both_kinds_of_key_are_shown_and_plain_nodes_hold_back_no_group() {
+        let spread = r#"{"prefixes": [":1:", "cache:"], "home_group": 1, "home_keys": 7, "home_bytes": 1572864}"#;
+        let plain_nodes = vec!["10.0.0.1:7001".to_owned()];
+        let group_count = Some(GroupCountStatus { setting: GroupCount::Auto, target: 2, leaving: vec![], plain_nodes });
+        let shown = table(&ClusterStatus { spread: serde_json::from_str(spread).unwrap(), group_count, ..example() });
+        let expected = "(one per node)\nat home in group 1: 7 key(s), 1.5 MB\nspread by \":1:,cache:\": ?\n";
+        assert!(shown.contains(expected), "{shown}");
     }
 
     #[test]

@@ -65,9 +65,16 @@ async function fitsADarkPhone() {
 
 async function showsMarkupAsText() {
   const what = '<b>bold</b> &amp;';
+  const cluster = await page.evaluate(async () => (await fetch('api/v1/cluster')).json());
+  const spread = { prefixes: [what], home_group: 1, home_keys: 1234, spread_keys: null };
+  assert.ok(await page.locator('#spread-card').isHidden());
+  await page.route('**/cluster', (route) => route.fulfill({ json: { ...cluster, spread } }));
   await page.route('**/events', (route) => route.fulfill({ json: { events: [{ time_ms: 0, what, why: what }] } }));
   await see('#events li', `${what} · ${what}`);
+  await see('#spread .key', what);
+  await see('#spread tr:has-text("At home")', '1,234');
   await page.unroute('**/events');
+  await page.unroute('**/cluster');
 }
 
 async function showsNodesGoingDown() {

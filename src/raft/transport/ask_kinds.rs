@@ -94,4 +94,6 @@ ask_kinds! {
     RulesAcrossSlots = 95, level 5;
     /// Report the receiver's `NodeCondition`. The body is empty.
     Condition = 110, level 5;
+    /// Report the sizes of the home keys and the spread keys that the receiver leads. The body is empty.
+    SpreadSizes = 111, level 5;
 }

@@ -2,7 +2,7 @@
 //!
 //! | for | files |
 //! |---|---|
-//! | operators | `status`, `led_groups`, `stalls`, `splits` |
+//! | operators | `status`, `led_groups`, `stalls`, `splits`, `spread_sizes` |
 //! | the scheduler | `led_groups`, `slot_loads` |
 //! | eviction, and the admission of writes | `memory_reports` |
 
@@ -11,6 +11,7 @@ mod led_groups;
 mod memory_reports;
 mod slot_loads;
 mod splits;
+mod spread_sizes;
 mod stalls;
 mod status;
 

@@ -21,11 +21,12 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history, conditions) = tokio::join!(
+        let (led, memory, history, conditions, spread) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
             self.ask_all_nodes(Ask::History, own_history),
-            self.ask_all_nodes(Ask::Condition, self.own_condition())
+            self.ask_all_nodes(Ask::Condition, self.own_condition()),
+            Box::pin(self.spread_status(&topology))
         );
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect_tree();
         let all = |info: &GroupInfo| {
@@ -50,6 +51,7 @@ impl Reports {
             proxies: self.proxy_statuses(),
             following,
             streams,
+            spread,
             pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
             groups: groups.collect(),

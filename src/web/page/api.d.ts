@@ -16,6 +16,16 @@ export interface Cluster {
   search: Search;
   memory: Record<`${string}_bytes`, number>;
   spill: Record<string, number>;
+  spread?: Spread;
+}
+
+export interface Spread {
+  prefixes: string[];
+  home_group: number;
+  home_keys: number | null;
+  home_bytes: number | null;
+  spread_keys: number | null;
+  spread_bytes: number | null;
 }
 
 export interface Health {

@@ -6,7 +6,16 @@ import { byId, element, update } from './dom.js';
 import { plural, sentence, time } from './format.js';
 import { findKeys } from './keys.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
-import { showEvents, showGroups, showMemory, showNodes, showProxies, showSearch, showSpill } from './tables.js';
+import {
+  showEvents,
+  showGroups,
+  showMemory,
+  showNodes,
+  showProxies,
+  showSearch,
+  showSpill,
+  showSpread,
+} from './tables.js';
 
 /** @typedef {{ cluster: Cluster, events: Events, slots: SlotMap, traffic: Traffic }} Reports */
 
@@ -44,6 +53,7 @@ async function refresh() {
   showProxies(cluster, traffic);
   showSlots(cluster, slotMap);
   showGroups(cluster);
+  showSpread(cluster);
   showMemory(cluster);
   showSpill(cluster);
   showSearch(cluster);

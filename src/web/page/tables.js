@@ -83,6 +83,24 @@ export function showGroups(cluster) {
 }
 
 /** @type {(cluster: Cluster) => void} */
+export function showSpread({ spread }) {
+  byId('spread-card').hidden = !spread;
+  if (!spread) return;
+  const prefixes = element('code', 'key', spread.prefixes.join(' '));
+  const rows = [
+    [
+      'At home',
+      'all others',
+      groupLabel(spread.home_group),
+      optional(spread.home_keys, count),
+      optional(spread.home_bytes, bytes),
+    ],
+    ['Spread', prefixes, 'all', optional(spread.spread_keys, count), optional(spread.spread_bytes, bytes)],
+  ];
+  showTable('spread', ['Place', 'Prefixes', 'Groups', 'Keys', 'Memory'], rows);
+}
+
+/** @type {(cluster: Cluster) => void} */
 export function showMemory({ memory }) {
   const sums = ['Limit', 'Charge', 'Free', 'Capacity', 'Overhead'];
   const headings = [...sums, 'Clients', 'Writes', 'Log', 'Transfers', 'Scripts', 'Search'];
