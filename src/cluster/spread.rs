@@ -1,6 +1,6 @@
 //! The prefixes of `--spread` in a topology, and which nodes fit them.
 //!
-//! § A node needs the prefixes before it loads any key, so they are no part of the trailer, which a founding plan lacks.
+//! § A node needs the prefixes before it loads any key, so they are not in the trailer, which a founding plan lacks.
 //! They follow the serialized fields directly, if `Settings::hash_check` announces them. Any other topology keeps the
 //! bytes that earlier releases read.
 

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flush_of_one_shard_keeps_the_home_keys_of_the_others() {
+    fn the_flush_of_one_stream_keeps_the_home_keys_of_the_others() {
         Spread::new(&["cache:".to_owned()]).put_into_force().unwrap();
         let (keyspace, at) = (Keyspace::new(HashSecret([1, 2, 3, 4])), |index| Position { index, op: 0 });
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));

@@ -141,7 +141,6 @@ pub struct Ground {
 
 pub async fn start_replication(config: &Config, ground: Ground) -> Result<Running, NodeError> {
     let Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
-    topology.spread().put_into_force()?;
     let (hints, hints_received) = mpsc::channel(INBOX_MAX);
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);

@@ -122,6 +122,7 @@ impl Coordinator {
     pub async fn start(start: Start) -> io::Result<Self> {
         let Start { file, announced, topology, seed, transport, parameters, runtimes, .. } = start;
         let Start { sightings, hints, connections, .. } = start;
+        topology.spread().put_into_force()?;
         let (node, topology) = (file.record.node, Arc::new(topology));
         let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
         set_peers(&transport, &topology);

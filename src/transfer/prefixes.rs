@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_prefixes_of_common_libraries_are_listed_without_their_ids() {
+    fn the_prefixes_of_popular_libraries_are_listed_without_their_ids() {
         for (patterns, expected) in [
             ("cache:N plainN", "cache:"),
             (":1:keyN site:1:keyN", "site: site:1: :1:"),

@@ -28,7 +28,7 @@ use crate::server::leader::{Attempt, Leader, Retry, Subject, leader_now};
 use crate::server::per_group::{await_earlier_messages, has_earlier_messages};
 use crate::server::pipeline::mixed_run::{Open, State, Waiting};
 use crate::server::state::Shared;
-use crate::slot::Spread;
+use crate::slot::{KeySlot, Spread};
 
 /// A round takes no request from behind so many bytes of answers that wait for their turn.
 const HELD_BYTES_MAX: usize = 1 << 20;
