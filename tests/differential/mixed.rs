@@ -14,7 +14,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::servers::{SEED, Servers, show_request};
-use crate::harness::flags::STEADY;
+use crate::harness::flags::{PLAIN, SPREAD, STEADY};
 use crate::harness::length::ByLength;
 use crate::harness::membership::wait_linked;
 use crate::harness::oracle::Oracle;
@@ -176,7 +176,7 @@ struct Generator {
 #[test]
 fn mixed_pipelines_get_the_oracles_replies_at_a_leader_a_follower_and_a_proxy() {
     let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
-    let (cluster, proxy) = start(1);
+    let (cluster, proxy) = start(1, PLAIN);
     let leader = cluster.leader_of("key");
     let [leader, follower, third] = [0, 1, 2].map(|offset| &cluster.nodes[(leader + offset) % 3]);
     let ways = [("leader", leader, leader), ("follower", follower, third), ("proxy", &proxy, &proxy)];
@@ -186,16 +186,24 @@ fn mixed_pipelines_get_the_oracles_replies_at_a_leader_a_follower_and_a_proxy() 
 #[test]
 fn mixed_pipelines_get_the_oracles_replies_with_several_groups() {
     let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
-    let (cluster, proxy) = start(3);
+    let (cluster, proxy) = start(3, PLAIN);
     let leaders: BTreeSet<_> = (0..TAG_COUNT).map(|tag| cluster.leader_of(&format!("{{{tag}}}"))).collect();
     assert!(leaders.len() > 1, "the keys have one leader");
     compare(&[("node", &cluster.nodes[0], &cluster.nodes[1]), ("proxy", &proxy, &proxy)], &oracle, Some(0));
 }
 
+#[test]
+fn mixed_pipelines_on_home_keys_get_the_oracles_replies_with_spread() {
+    let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
+    let (cluster, proxy) = start(3, SPREAD);
+    let leader = &cluster.nodes[cluster.leader_of("key")];
+    compare(&[("leader", leader, leader), ("proxy", &proxy, &proxy)], &oracle, None);
+}
+
 /// Moves of slots and leaderships break watches, so this pauses the former and waits until the leaders are spread.
-fn start(group_count: usize) -> (Cluster, Node) {
-    let flags = ["--cluster-enabled", "no", "--appendfsync", "no", "--groups", &group_count.to_string()];
-    let cluster = Cluster::start(3, &[STEADY, &flags].concat());
+fn start(group_count: usize, mode: &[&str]) -> (Cluster, Node) {
+    let flags = ["--appendfsync", "no", "--groups", &group_count.to_string()];
+    let cluster = Cluster::start(3, &[STEADY, mode, &flags].concat());
     wait_linked(&cluster);
     wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
     let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();

@@ -24,11 +24,12 @@ use std::time::Instant;
 use self::events::Subscribers;
 use self::servers::{SEED, Servers};
 use crate::harness::Cluster;
+use crate::harness::flags::SPREAD;
 use crate::harness::length::ByLength;
 use crate::harness::oracle::{Oracle, Version};
 use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{BACKGROUND, Cases, FAMILIES, Family, known_templates};
-use crate::harness::random_commands::reply::Reply;
+use crate::harness::random_commands::reply::{Compare, Reply};
 use crate::harness::random_commands::template::{Request, Templates};
 use crate::harness::spilling::{figure, start_cold, wait_until_cold};
 
@@ -38,26 +39,44 @@ const COMMAND_COUNT: ByLength<u64> = ByLength { short: 1_000, long: 6_000 };
 const PIPELINE_MAX: usize = 24;
 /// One template in so many comes from [`BACKGROUND`].
 const BACKGROUND_ONE_IN: usize = 24;
+const SPREAD_PROTOCOLS: ByLength<&[&str]> = ByLength { short: &["2"], long: &["2", "3"] };
+
+type Pipeline = Vec<(Request, Compare)>;
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp2() {
-    compare_in("2", &Cluster::start(1, FLAGS), &mut || ());
+    compare_in("2", &Cluster::start(1, FLAGS), &mut |_| ());
 }
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp3() {
-    compare_in("3", &Cluster::start(1, FLAGS), &mut || ());
+    compare_in("3", &Cluster::start(1, FLAGS), &mut |_| ());
 }
 
 #[test]
 fn random_commands_get_the_oracles_replies_with_every_string_cold() {
     let Some(cluster) = start_cold(1, FLAGS) else { return };
     let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
-    compare_in("2", &cluster, &mut || wait_until_cold(node, &mut connection));
+    compare_in("2", &cluster, &mut |_| wait_until_cold(node, &mut connection));
     assert_eq!(figure(node, "spill_stalls"), 0);
 }
 
-fn compare_in(protocol: &str, cluster: &Cluster, before_pipeline: &mut dyn FnMut()) {
+#[test]
+fn random_commands_on_home_keys_get_the_oracles_replies_with_spread() {
+    let cluster = Cluster::start(1, &[FLAGS, SPREAD, &["--groups", "3"]].concat());
+    for protocol in SPREAD_PROTOCOLS.get() {
+        compare_in(protocol, &cluster, &mut |pipeline| {
+            // The pipeline may become a transaction or scripts, where KEYS is refused.
+            pipeline.retain(|(request, _)| request[0] != b"KEYS");
+            // The hash tag would keep the keys together without the setting too.
+            for word in pipeline.iter_mut().flat_map(|(request, _)| request).filter(|word| word.starts_with(b"{t}")) {
+                word[..3].copy_from_slice(b"|t|");
+            }
+        });
+    }
+}
+
+fn compare_in(protocol: &str, cluster: &Cluster, before_pipeline: &mut dyn FnMut(&mut Pipeline)) {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
         return println!("SKIPPED: the differential test needs Valkey 9.1, or KVORUM_ORACLE");
@@ -81,7 +100,12 @@ fn compare_in(protocol: &str, cluster: &Cluster, before_pipeline: &mut dyn FnMut
 }
 
 /// Returns the number of commands drawn.
-fn compare_family(family: &Family, oracle: Version, mut servers: Servers, before_pipeline: &mut dyn FnMut()) -> u64 {
+fn compare_family(
+    family: &Family,
+    oracle: Version,
+    mut servers: Servers,
+    before_pipeline: &mut dyn FnMut(&mut Pipeline),
+) -> u64 {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
     let (started, mut count) = (Instant::now(), 0);
@@ -109,8 +133,8 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers, before
         servers.replay = [("FAMILY", family.name), ("SEED", &seed.to_string()), ("COMMANDS", &count.to_string())]
             .map(|(name, value)| format!("KVORUM_DIFFERENTIAL_{name}={value}"))
             .join(" ");
+        before_pipeline(&mut pipeline);
         let requests: Vec<_> = pipeline.iter().map(|(request, _)| request.clone()).collect();
-        before_pipeline();
         servers.compare_in_any_wrapping(pipeline, &mut wrappings);
         servers.compare_events(&requests);
         servers.compare_contents(family, &mut templates);

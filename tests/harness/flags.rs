@@ -11,6 +11,7 @@ pub const REPLICAS_FOR_MANY_MOVES: ByLength<[&str; 2]> =
     ByLength { short: ["--replicas", "1"], long: ["--replicas", "3"] };
 
 pub const PLAIN: &[&str] = &["--cluster-enabled", "no"];
+pub const SPREAD: &[&str] = &["--cluster-enabled", "no", "--spread", "cache:"];
 /// For tests that ask each node for the keys it leads, or count on moves: a busy machine must cause no election.
 pub const STEADY: &[&str] = &["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
 

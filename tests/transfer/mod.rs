@@ -21,6 +21,7 @@ mod search;
 mod settings;
 mod shards;
 mod sources;
+mod spread;
 mod standby_contents;
 mod standby_faults;
 mod standby_obstacles;

@@ -6,3 +6,5 @@ mod pushes;
 mod restarts;
 mod sentinel;
 mod server;
+mod spread_commands;
+mod spread_operations;

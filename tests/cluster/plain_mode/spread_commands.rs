@@ -1,0 +1,216 @@
+//! What clients see with `--spread`: home keys work together, and transactions on spread keys are split.
+//!
+//! With three groups, `cache:e`, `cache:a` and `cache:c` lie in groups 1, 2 and 3. The home keys lie in group 3.
+//! `spread_operations.rs` has the operator's side.
+
+use std::io::{ErrorKind, Read};
+
+use crate::harness::flags::{SPREAD, STEADY};
+use crate::harness::membership::wait_linked;
+use crate::harness::moves::place;
+use crate::harness::proxies::start_proxy;
+use crate::harness::pushes::{check, next, send, subscriber, tracker};
+use crate::harness::queries::{say, wait_for_reply};
+use crate::harness::requests::{call, connect};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, eventually};
+
+const KEYS: [&str; 5] = ["a", "b", "cache:a", "cache:c", "cache:e"];
+
+/// A line of requests, and then a line of their replies without `QUEUED`. Each transcript begins without keys.
+const TRANSCRIPTS: [&str; 6] = [AT_HOME, SPLIT, MISTAKES, MIXES, SCRIPTS, WHOLE_KEYSPACE];
+const ABBREVIATIONS: [(&str, &str); 6] = [
+    ("<mixed>", r#"<cross>: "a" is at home and "cache:c" is spread <setting>"#),
+    ("<apart>", r#"<cross>: "cache:c" and "cache:d" are spread, without a common hash tag <setting>"#),
+    ("<cross>", "CROSSSLOT Keys in request don't hash to the same slot"),
+    ("<setting>", r#"(the setting spread is "cache:")"#),
+    ("<aborted>", "EXECABORT Transaction discarded because of previous errors."),
+    ("<denied>", "option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."),
+];
+
+const AT_HOME: &str = "
+    CONFIG GET spread ; MSETNX a 1 cache 2 ; RENAME cache b ; WATCH a b ; MULTI ; INCR a ; INCR b ; PING ; EXEC
+    spread cache: ; 1 ; OK ; OK ; OK ; 2 3 PONG
+    RPUSH jobs a b c ; BRPOP none jobs 1 ; MSET w_a 2 w_b 1 ; SORT jobs BY w_* GET # GET w_*
+    3 ; jobs c ; OK ; b 1 a 2
+    SORT jobs BY cache:*
+    ERR BY <denied>; the setting spread rules this out
+    SORT jobs GET ca*
+    ERR GET <denied>; the setting spread rules this out";
+
+const SPLIT: &str = "
+    MSET a 1 cache:a 2 cache:e 3 ; MGET cache:e a b cache:a ; EXISTS a cache:a ; TOUCH a cache:a ; DEL a cache:a
+    OK ; 3 1 (nil) 2 ; 2 ; 2 ; 2
+    MULTI ; SET cache:a 1 EX 999 ; INCR cache:e ; INCR cache:a ; GET cache:c ; EXEC ; GET cache:a
+    OK ; OK 4 2 (nil) ; 2
+    MULTI ; MSET cache:a 5 cache:c 6 cache:a 7 ; INCR cache:c ; MGET cache:c cache:x cache:e cache:a ; EXEC
+    OK ; OK 7 7 (nil) 4 7
+    MULTI ; EXISTS cache:a cache:e cache:a ; DEL cache:a cache:e cache:a ; UNLINK cache:a cache:c ; EXEC
+    OK ; 3 2 1
+    SELECT 1 ; MULTI ; MSET cache:{t}1 1 cache:e 2 ; RENAME cache:{t}1 cache:{t}2 ; EXEC ; DBSIZE ; SELECT 0 ; DBSIZE
+    OK ; OK ; OK OK ; 2 ; OK ; 0
+    WATCH cache:{t}1 ; MULTI ; INCR cache:{t}2 ; PING ; EXEC
+    OK ; OK ; 1 PONG
+    MULTI ; JSON.SET cache:a $ [1] ; JSON.SET cache:e $ [2] ; JSON.MGET cache:e cache:c cache:a [0] ; EXEC
+    OK ; OK OK 2 (nil) 1
+    MULTI ; TS.CREATE cache:1 ; TS.CREATE cache:2 ; TS.MADD cache:1 7 0 cache:2 8 0 cache:1 9 0 ; EXEC
+    OK ; OK OK 7 8 9";
+
+const MISTAKES: &str = "
+    MULTI ; SET cache:a 1 ; SET cache:e 1 ; GET ; EXEC ; DBSIZE
+    OK ; ERR wrong number of arguments for 'get' command ; <aborted> ; 0
+    MULTI ; MSET cache:a 1 cache:e 2 cache:c ; SET cache:c x ; EXEC ; KEYS *
+    OK ; ERR wrong number of arguments for 'mset' command OK ; cache:c
+    MULTI ; INCR cache:c ; INCR cache:a ; EXEC
+    OK ; ERR value is not an integer or out of range 1";
+
+/// All these keys lie in one group, which must not help. The tag 3560 hashes to the home key slot.
+const MIXES: &str = r#"
+    RENAME a cache:c ; BLPOP cache:c a 1 ; WATCH a cache:c ; EVAL return(1) 2 a cache:c ; MSETNX cache:c 1 cache:d 1
+    <mixed> ; <mixed> ; <mixed> ; <mixed> ; <apart>
+    RENAME a cache:{3560}
+    <cross>: "a" is at home and "cache:{3560}" is spread <setting>
+    MULTI ; SET cache:c 1 ; SET cache:d 1 ; SET a 1 ; EXEC ; MULTI ; MSET a 1 cache:c 1 ; EXEC
+    OK ; <mixed> ; OK ; <mixed> ; <aborted>
+    WATCH a ; MULTI ; SET cache:c 1 ; EXEC ; WATCH cache:c ; MULTI ; MSET cache:c 1 cache:d 1 ; EXEC
+    OK ; OK ; <mixed> ; OK ; OK ; <apart>
+    MULTI ; SET cache:c 1 ; EVAL return(1) 1 cache:d ; EXEC ; MULTI ; RENAME cache:c cache:d ; EXEC ; DBSIZE
+    OK ; <apart> ; OK ; <apart> ; <aborted> ; 0"#;
+
+const SCRIPTS: &str = r#"
+    EVAL redis.call('INCR','a')redis.call('INCR','cache:c') 1 a
+    <mixed>
+    EVAL redis.call('INCR','cache:c')redis.pcall('GET','cache:d') 1 cache:c
+    <apart>
+    MULTI ; SET b 1 ; EVAL pcall(redis.call,'GET','cache:c') 1 a ; EXEC
+    OK ; <mixed>
+    EVAL redis.call('INCR','a')redis.call('GET','cache:c') 0 ; DBSIZE
+    <cross>: a script without KEYS has reached "cache:c", which lies elsewhere <setting> ; 0
+    EVAL redis.call('INCR','cache:c') 0
+    <cross>: a script without KEYS has reached "cache:c", which lies elsewhere <setting>
+    EVAL return(redis.call('INCR','a')+redis.call('INCR','b')) 0
+    2
+    EVAL return(redis.call('INCR','cache:{t}2')) 1 cache:{t}1
+    1"#;
+
+const WHOLE_KEYSPACE: &str = "
+    TS.ADD b 1 1 LABELS kind van ; TS.ADD cache:e 1 2 LABELS kind van ; TS.QUERYINDEX kind=van
+    1 ; 1 ; b cache:e
+    FT.CREATE all SCHEMA n NUMERIC ; HSET a n 2 ; HSET cache:a n 1 ; HSET cache:c n 3
+    OK ; 1 ; 1 ; 1
+    FT.SEARCH all * NOCONTENT SORTBY n ; FT.DROPINDEX all ; DBSIZE
+    3 cache:a a cache:c ; OK ; 5";
+
+#[test]
+fn spread_has_the_same_rules_at_the_home_leader_another_node_and_a_proxy() {
+    let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--notify-keyspace-events", "E$"]].concat());
+    wait_linked(&cluster);
+    wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
+    assert_eq!(KEYS.map(|key| place(&cluster, 0, key).unwrap().1), ["3", "3", "2", "3", "1"]);
+    let (proxy, home) = (start_proxy(&cluster, &[]), cluster.leader_of("a"));
+    for node in [&cluster.nodes[home], &cluster.nodes[(home + 1) % 3], &proxy] {
+        check_rules(node);
+    }
+    check_pushes(&proxy);
+}
+
+#[test]
+fn spread_has_the_same_rules_with_one_group() {
+    check_rules(&Cluster::start(1, SPREAD).nodes[0]);
+}
+
+#[test]
+fn a_full_node_refuses_a_part_of_a_spread_transaction_or_evicts_both_kinds_of_key() {
+    let cluster = Cluster::start(1, &[SPREAD, &["--groups", "3", "--maxmemory", "2mb"]].concat());
+    let (client, large) = (&mut connect(&cluster.nodes[0]), "x".repeat(3 << 20));
+    let refused = run(client, &format!("MULTI ; MSET cache:a {large} cache:c {large} ; EXEC ; DBSIZE"));
+    assert!(refused.starts_with("OK ; EXECABORT") && refused.ends_with("'maxmemory'. ; 0"), "{refused}");
+
+    run(client, &format!("MULTI ; MSET cache:a {large} cache:c 1 ; INCR cache:e ; INCR cache:a"));
+    let replies = call(client, "EXEC");
+    let [Reply::Error(first), Reply::Integer(1), Reply::Error(last)] = replies.items() else { panic!("{replies:?}") };
+    assert!(first.starts_with("ERR 'exec' was applied to only some of its keys; ") && first == last, "{replies:?}");
+    check(client, "MGET cache:a cache:c cache:e", &["(nil) 1 1"]);
+
+    check(client, "CONFIG SET maxmemory-policy allkeys-lru", &["OK"]);
+    for (old, new) in [("cache:", "home:"), ("home:", "cache:")] {
+        check(client, "FLUSHALL", &["OK"]);
+        for (prefix, count) in [(old, 50), (new, 150)] {
+            (0..count).for_each(|number| check(client, &format!("SET {prefix}{number} {large:.20000}"), &["OK"]));
+        }
+        assert!(call(client, &format!("KEYS {old}*")).items().len() < 50, "no key of {old} made room");
+    }
+}
+
+#[test]
+fn a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection() {
+    let mut cluster = Cluster::start(2, &[SPREAD, &["--replicas", "1"]].concat());
+    let client = &mut connect(&cluster.nodes[0]);
+    assert_eq!(run(client, "MULTI ; MSET cache:a 1 cache:e 1 ; EXEC ; MULTI ; DEL cache:a cache:e"), "OK ; OK ; OK");
+    let own_key = if cluster.leader_of("cache:a") == 0 { "cache:a" } else { "cache:e" };
+    cluster.nodes[1].signal("STOP");
+    cluster.nodes[1].wait_stopped();
+    send(client, "EXEC");
+    wait_for_reply(&cluster.nodes[0], &format!("EXISTS {own_key}"), "0");
+    cluster.nodes[1].kill();
+    assert_eq!(client.receive().expect_err("no reply is true").kind(), ErrorKind::UnexpectedEof);
+}
+
+/// The replies other than `QUEUED`.
+fn run(client: &mut Connection, requests: &str) -> String {
+    send(client, requests);
+    requests.split(" ; ").map(|_| next(client)).filter(|reply| reply != "QUEUED").collect::<Vec<_>>().join(" ; ")
+}
+
+fn check_rules(node: &Node) {
+    let client = &mut connect(node);
+    for transcript in TRANSCRIPTS {
+        check(client, "FLUSHALL", &["OK"]);
+        let text =
+            ABBREVIATIONS.into_iter().fold(transcript.to_owned(), |text, (short, long)| text.replace(short, long));
+        for pair in text.trim().lines().map(str::trim).collect::<Vec<_>>().chunks(2) {
+            assert_eq!(run(client, pair[0]), pair[1], "{}", pair[0]);
+        }
+    }
+    for requests in ["SWAPDB 0 1", "MULTI ; DEL a ; FLUSHALL ; EXEC", "EVAL return(redis.call('KEYS','*')) 0"] {
+        let replies = run(client, requests);
+        assert!(replies.contains("; the setting spread rules this out"), "{requests}: {replies}");
+    }
+    assert_eq!(sorted(call(client, "KEYS *").items().iter().map(Reply::text)), KEYS);
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    let is_scanned = || {
+        let reply = call(client, &format!("SCAN {cursor} COUNT 1000"));
+        keys.extend(reply.items()[1].items().iter().map(Reply::text));
+        cursor = reply.items()[0].text();
+        cursor == "0"
+    };
+    eventually(LONG_WAIT, || "the scan ends".to_owned(), is_scanned);
+    assert_eq!(sorted(keys), KEYS);
+
+    run(client, "HELLO 3 ; MULTI ; HGETALL cache:a ; MGET cache:1 cache:2 ; ZINCRBY cache:2 1.5 m ; SMEMBERS cache:1");
+    let expected = "*4\r\n%1\r\n$1\r\nn\r\n$1\r\n1\r\n*2\r\n_\r\n_\r\n,1.5\r\n~0\r\n";
+    let mut bytes = vec![0; expected.len()];
+    send(client, "EXEC");
+    client.reader().read_exact(&mut bytes).expect("answers");
+    assert_eq!(String::from_utf8_lossy(&bytes), expected);
+}
+
+/// Notifications and invalidations, also for the reads and writes of split transactions.
+fn check_pushes(node: &Node) {
+    assert_eq!(say(node, "FLUSHALL"), "OK");
+    let (listener, reader) = (&mut subscriber(node, "subscribe", "__keyevent@0__:set"), &mut tracker(node, ""));
+    run(reader, "MGET a b ; MULTI ; GET cache:a ; MGET cache:c cache:e ; EXEC");
+    run(&mut connect(node), "MSET a 1 b 1 ; MULTI ; SET cache:e 1 ; MSET cache:a 1 cache:c 1 ; EXEC");
+    for (connection, start) in [(listener, "message __keyevent@0__:set "), (reader, ">invalidate ")] {
+        let mut keys = Vec::new();
+        while keys.len() < KEYS.len() {
+            keys.extend(next(connection).replace(start, "").split(' ').map(str::to_owned));
+        }
+        assert_eq!(sorted(keys), KEYS, "{start}");
+    }
+}
+
+fn sorted(keys: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut keys = Vec::from_iter(keys);
+    keys.sort_unstable();
+    keys
+}
