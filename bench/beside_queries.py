@@ -55,7 +55,7 @@ def get_p99_beside(query: str, port: int, seconds: float) -> float:
 
 
 def measure(family: str, query: str, options: argparse.Namespace) -> list[str]:
-    with cluster(options.kvorum, options.port, 3, FLAGS) as nodes:
+    with cluster(options.kvorum, options.port, 3, [*FLAGS, "--log-bytes-max", "8gb"]) as nodes:
         fill(nodes[0].port, family, options.size // READS[family].size_divisor)
         port = next(node.port for node in nodes if "role=leader" in cli(node.port, "info"))
         run_load(port, encode(*query.encode().split()))

@@ -27,5 +27,5 @@ def catch_up(standby: Node) -> None:
 
 
 def becomes_equal(standby: Node, source: Node) -> bool:
-    """Both must have one group, because a digest depends on each key's group."""
+    """Both must have the same slots in each group, because a digest depends on each key's group."""
     return wait_for(lambda: cli(standby.port, "debug", "digest") == cli(source.port, "debug", "digest"), 30)

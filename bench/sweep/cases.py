@@ -5,8 +5,8 @@ a count of elements. A part in square brackets stands for 1,000 copies, with `{j
 `{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
 its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
 DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
-PAGE stands for 1,000 bytes.
-A part in double square brackets stands for n / 10 copies, the same in each repetition.
+PAGE stands for 1,000 bytes, and LARGE for 16 n bytes.
+A part in double square brackets stands for n / 10 copies, the same in each repetition. So does a request after `*`.
 A literal brace is written twice, and four times in a part that is copied.
 """
 
@@ -66,6 +66,17 @@ FAMILIES = {
             SWAPDB 0 1
             FLUSHDB; FLUSHALL
             FUNCTION LOAD LIBRARY; FUNCTION DELETE sweep; FUNCTION RESTORE LIBRARIES; FUNCTION FLUSH""",
+    ),
+    # Only with --spread.
+    "split": Family(
+        "MSET [cache:{j} {j}]",
+        small="MULTI; INCR cache:{r}; SET cache:a{i} VALUE; MGET cache:{i} cache:a{i}; EXEC",
+        bulk="MULTI; MSET [cache:{r} VALUE]; MGET [cache:{j}]; DEL [cache:{j}]; EXEC",
+        amplifying="""
+            MULTI; * SET cache:{r} VALUE EX 9999; EXEC
+            MULTI; MSET [[cache:{r} VALUE]]; MGET [[cache:{j}]]; DEL [[cache:{j}]]; EXEC
+            MULTI; SET cache:a{i} LARGE; MSET cache:b{i} LARGE cache:c{i} LARGE; EXEC
+            MSET cache:a LARGE cache:e LARGE; MULTI; MGET cache:a cache:e cache:a; GETDEL cache:e; EXEC""",
     ),
     "string": Family(
         "APPEND k BLOCK",

@@ -15,7 +15,7 @@ import threading
 from dataclasses import dataclass
 
 from harness.client import ask, cli, connect, encode, info
-from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_for
+from harness.nodes import MB, Launcher, Node, cluster, launcher, pause_rebalance, wait_for, wait_on
 from harness.options import make_parser
 from harness.programs import find
 from harness.standby import becomes_equal, catch_up, url_of
@@ -27,9 +27,12 @@ MEMORY_LIMIT = 215 * MB
 MAXMEMORY = 100 * MB
 # Protects the machine from a node that ignores its limit.
 MEMORY_CAP = 3 << 30
-# Spilling leaves room on the disk for two logs of this size.
-SPILLING_LOG = "8gb"
+# Spilling leaves room on the disk for twice this much log, which the groups share.
+SPILLING_LOG_BYTES = 8 << 30
 SPILLING = ["--spill-max", "4gb"]
+SPREAD_GROUPS = 3
+SPREAD = ["--spread", "cache:", "--groups", str(SPREAD_GROUPS)]
+REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS", "call('KEYS'")
 # This many blocks push the keys to the spill disk at the smaller size too, so that both sizes do the same kind of job.
 BALLAST = 3000
 BULK = 1000
@@ -57,6 +60,15 @@ class Cost:
         return f"{self.peak_bytes // MB}{' (OOM)' * self.met_limit} | {self.seconds * 1000:.0f}"
 
 
+def is_chosen(options: argparse.Namespace, family: str, load: str) -> bool:
+    is_refused = any(part in load for part in REFUSED_WITH_SPREAD) if options.spread else family == "split"
+    return not is_refused and bool(re.search(options.only, f"{family} {load}"))
+
+
+def spilling_log(options: argparse.Namespace) -> str:
+    return str(SPILLING_LOG_BYTES // (SPREAD_GROUPS if options.spread else 1))
+
+
 def repetitions(kind: Kind, size: int) -> int:
     return {"small": size // 200, "bulk": size // BULK, "amplifying": 12, "pair": 2}[kind]
 
@@ -71,6 +83,8 @@ def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> l
     def request(line: str, number: int) -> bytes:
         copies = range((number - 1) * BULK + 1, number * BULK + 1)
         many = range(1, size // 10 + 1)
+        if line.startswith(" * "):
+            return b"".join(request(line[2:], copy) for copy in many)
         line = re.sub(r"(?<= )\[\[(.*?)\]\]", lambda part: " ".join(fill(part[1], copy) for copy in many), line)
         line = re.sub(r"(?<= )\[(.*?)\]", lambda part: " ".join(fill(part[1], copy) for copy in copies), line)
         return encode(*(blobs.get(word) or word.replace(b"~", b" ") for word in fill(line, number).encode().split()))
@@ -141,7 +155,11 @@ def recover(node: Node, other: Node) -> Cost:
     node.start()
     cap(node)
     applied = other.groups("applied")
-    wait_for(lambda: node.process.poll() is not None or node.groups("applied") >= applied, 600)
+
+    def has_caught_up() -> bool:
+        return all(own >= goal for own, goal in itertools.zip_longest(node.groups("applied"), applied, fillvalue=-1))
+
+    wait_for(lambda: node.process.poll() is not None or has_caught_up(), 600)
     if node.process.poll() is not None:
         return Cost(0, 0, error="the node has ended")
     peak_bytes, seconds = node.status("VmHWM:"), node.cpu_seconds()
@@ -149,9 +167,23 @@ def recover(node: Node, other: Node) -> Cost:
     return Cost(peak_bytes, seconds, error="" if is_equal else "the replicas differ")
 
 
+def start_nodes(launch: Launcher, options: argparse.Namespace, port: int, count: int, flags: list[str]) -> list[Node]:
+    nodes = launch.kvorum(options.kvorum, port, count, flags + SPREAD * options.spread)
+    if options.spread:
+        # A standby's digest equals its source's only while each slot lies in the same group on both sides.
+        pause_rebalance(options.kvorum, port)
+    return nodes
+
+
+def leader_first(nodes: list[Node]) -> list[Node]:
+    """With --spread, that is the leader of the home keys."""
+    leader = cli(nodes[0].port, "cluster", "hashslot", "k").strip()
+    return sorted(nodes, key=lambda node: not leader.endswith(f":{node.port}"))
+
+
 def start_standby(launch: Launcher, options: argparse.Namespace, source: list[Node], flags: list[str]) -> Node:
     url = url_of(node.port for node in source)
-    standby = launch.kvorum(options.kvorum, options.port + 4, 1, [*flags, "--standby-of", url])[0]
+    standby = start_nodes(launch, options, options.port + 4, 1, [*flags, "--standby-of", url])[0]
     cap(standby)
     catch_up(standby)
     return standby
@@ -171,29 +203,31 @@ def follow(standby: Node, source: Node) -> Cost:
 
 class Sweep:
     def __init__(self, options: argparse.Namespace, valkey_server: str) -> None:
-        self.options, self.valkey_server, self.pattern = options, valkey_server, options.only
+        self.options, self.valkey_server = options, valkey_server
         self.at_first_size: dict[str, Cost] = {}
         self.findings: list[str] = []
 
     def run(self, name: str, family: Family, size: int, is_pipelined: bool) -> None:
-        loads = [(kind, template) for kind, template in family.loads() if re.search(self.pattern, f"{name} {template}")]
+        loads = [(kind, template) for kind, template in family.loads() if is_chosen(self.options, name, template)]
         if not loads:
             return
         maxmemory = [] if family.spills else ["--maxmemory", str(MAXMEMORY)]
         flags = ["--cluster-enabled", "no", *(maxmemory or SPILLING), "--appendfsync", "everysec"]
-        long_log = SPILLING_LOG if family.spills else "64gb"
+        long_log = spilling_log(self.options) if family.spills else "64gb"
         flags += ["--threads", "2", "--log-bytes-max", long_log if is_pipelined else "32mb"]
         flags += ["--memory-limit", str(MEMORY_LIMIT)]
         label = f"{name} | {'yes' if is_pipelined else 'no'}"
         with launcher() as launch:
-            nodes = launch.kvorum(self.options.kvorum, self.options.port, 3, flags)
+            nodes = start_nodes(launch, self.options, self.options.port, 3, flags)
             peer = launch.valkey(self.valkey_server, self.options.port + 3, maxmemory)
-            leader, follower, absent = sorted(nodes, key=lambda node: "role=leader" not in cli(node.port, "info"))
+            leader, follower, absent = leader_first(nodes)
             standby = start_standby(launch, self.options, nodes, flags) if self.options.standby else None
             absent.kill()
+            wait_on([leader, follower], lambda: ask(leader.port, "FLUSHALL") == "OK", "elect leaders")
             cap(leader)
             cap(follower)
             blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, b"LIBRARY": LIBRARY}
+            blobs[b"LARGE"] = b"l" * 16 * size
             fill = encode(b"FLUSHALL", b"SYNC") + b"".join(expand(family.setup, "bulk", size, blobs))
             fill += b"".join(encode(b"SET", b"%d" % key, blobs[b"BLOCK"]) for key in range(BALLAST * family.spills))
             for node in (leader, peer):
@@ -248,6 +282,7 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=25_000, help="the smaller size, in whole thousands [25000]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and template match")
     parser.add_argument("--standby", action="store_true", help="also checks a standby that follows each load")
+    parser.add_argument("--spread", action="store_true", help="runs at home in three groups, with split transactions")
     parser.add_argument("--check", action="store_true", help="only checks that every write has a load")
     options = parser.parse_args()
     if options.size <= 0 or options.size % BULK:

@@ -73,6 +73,15 @@ READS = {
         ! CLUSTER COUNT-FAILURE-REPORTS a; CLUSTER GETSLOTMIGRATIONS; CLUSTER SLOT-STATS SLOTSRANGE 0 16383
         ! CLUSTER COUNTKEYSINSLOT 1; CLUSTER GETKEYSINSLOT 1 {n}; CLUSTERSCAN 0 COUNT {n}
         ! SAVE; BGSAVE; BGREWRITEAOF"""),
+    "split": Reads(
+        """
+        MULTI; * GET cache:{j}; EXEC
+        MULTI; MGET [[cache:{j}]]; EXEC
+        MULTI; EXISTS [[cache:{j}]]; EXEC
+        MULTI; MGET [cache:block cache:{j}]; EXEC
+        MULTI; GET cache:a; GET cache:e; EXEC""",
+        setup="MSET [cache:{j} {j}]; SET cache:block BLOCK; APPEND cache:a BLOCK; APPEND cache:e BLOCK",
+    ),
     "string": Reads("""
         GET k
         GETRANGE k 1 -2; SUBSTR k 1 9

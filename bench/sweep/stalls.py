@@ -26,9 +26,13 @@ from sweep.main import (
     SPILLING,
     STRETCH_SECONDS_MAX,
     expand,
+    is_chosen,
+    leader_first,
     longest_stretch,
     reset_peaks,
     send,
+    spilling_log,
+    start_nodes,
     start_standby,
 )
 from sweep.reads import NOT_SWEPT, READS, Reads
@@ -38,7 +42,7 @@ SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 SETTLING_SECONDS = 1.5
 END = b"end of the load"
-FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2", "--log-bytes-max", "8gb"]
+FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2"]
 BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
 
 
@@ -134,15 +138,16 @@ def fill(port: int, name: str, size: int) -> None:
 
 
 def run_family(name: str, reads: Reads, options: argparse.Namespace) -> list[str]:
-    lines = [line for line in reads.lines() if re.search(options.only, f"{name} {line}")]
+    lines = [line for line in reads.lines() if is_chosen(options, name, line)]
     if not lines:
         return []
     size, findings = max(options.size // reads.size_divisor, BULK), []
     with launcher() as launch:
         limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * (name in FAMILIES and FAMILIES[name].spills)
-        nodes = launch.kvorum(options.kvorum, options.port, options.nodes, FLAGS + limits)
+        limits += ["--log-bytes-max", spilling_log(options)]
+        nodes = start_nodes(launch, options, options.port, options.nodes, FLAGS + limits)
         fill(nodes[0].port, name, size)
-        leader = next(node for node in nodes if "role=leader" in cli(node.port, "info"))
+        leader = leader_first(nodes)[0]
         proxy, work = start_proxy(launch, options, leader), work_by_command(leader.port)
         for line in lines:
             # Each way has its own repetition, so that a load can name something new.
@@ -165,6 +170,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3, help="servers [3]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and line match")
     parser.add_argument("--standby", action="store_true", help="also copies the data of each family to a standby")
+    parser.add_argument("--spread", action="store_true", help="runs at home in three groups, with split transactions")
     parser.add_argument("--check", action="store_true", help="only checks that every command has a load")
     options = parser.parse_args()
     if options.size <= 0 or options.size % BULK:

@@ -29,8 +29,13 @@ fn a_full_store_is_never_killed_and_loses_no_write() {
 }
 
 fn soak(policy: Policy, storage: &str, groups: usize) {
-    let flags =
+    let mut flags =
         format!("--storage {} --groups {}", variable("STORAGE", storage.to_owned()), variable("GROUPS", groups));
+    let mut events = Event::ALL.to_vec();
+    if variable("SPREAD", false) {
+        flags += " --spread cache:";
+        events.push(Event::SplitTransactions);
+    }
     let mut site = Site::start(variable("LIMIT_MIB", 160), policy, &flags);
     let mut random = Random::new(site.seed);
     every_type::prepare(site.proxy(), &mut random);
@@ -41,7 +46,7 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
     }
     site.load.shared.is_mixed.store(true, Relaxed);
 
-    let mut events = Event::ALL.repeat(EVENT_ROUNDS.get());
+    let mut events = events.repeat(EVENT_ROUNDS.get());
     for (phase, value_bytes) in VALUE_BYTES.into_iter().enumerate() {
         let bytes = site.limit_bytes * WRITTEN_PERCENT.get() / 100;
         let end = site.load.written_bytes() + bytes.min(SETS_PER_SIZE_MAX.get().saturating_mul(value_bytes as u64));

@@ -21,6 +21,7 @@ use crate::harness::{Node, Reply, encode};
 const OUTAGE: Duration = Duration::from_secs(4);
 const STALLED_PER_PROCESS: usize = 4;
 const MOVED_SLOT_COUNT: usize = 8;
+const SPLIT_KEY_COUNT: usize = 50_000;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Event {
@@ -34,6 +35,8 @@ pub enum Event {
     Kill,
     /// A node stops, loses its directory and is filled again.
     Refill,
+    /// Needs `--spread cache:`, so it is not in [`Self::ALL`].
+    SplitTransactions,
 }
 
 impl Event {
@@ -58,6 +61,7 @@ impl Event {
                 let count = (site.limit_bytes / 16 / 10_000).to_string();
                 print_outcome(&site.cluster.nodes[node], &["EVAL", script, "1", "script", &count]);
             }
+            Self::SplitTransactions => send_split_transactions(site, node),
             Self::IndexBuild => build_an_index(site, node, random),
             Self::StalledReaders => stall_readers(site),
             Self::Backup => back_up(site, |_| ()),
@@ -132,6 +136,32 @@ fn pop_a_large_list(site: &mut Site, node: usize) {
     store(site, vec![encode(&["DEL", "large"])]);
 }
 
+/// At a node and at the proxy: large replies, large values, wide commands, and very many commands.
+fn send_split_transactions(site: &mut Site, node: usize) {
+    let keys: Vec<String> = (0..SPLIT_KEY_COUNT).map(|number| format!("cache:{number}")).collect();
+    let (large, few) = ("v".repeat(VALUE_BYTES_MAX), &keys[..site.limit_bytes as usize / 16 / VALUE_BYTES_MAX]);
+    let request = |line: String| encode(&line.split(' ').collect::<Vec<_>>());
+    let large_sets: Vec<_> = few.iter().map(|key| request(format!("SET {key} {large}"))).collect();
+    large_sets.chunks(16).for_each(|sets| store(site, sets.to_vec()));
+    for (name, commands) in [
+        ("large replies", vec![request(format!("MGET {}", few.join(" "))); 2]),
+        ("large values", large_sets),
+        ("a wide MSET", vec![request(format!("MSET {} 1", keys.join(" 1 ")))]),
+        ("a wide MGET", vec![request(format!("MGET {}", keys.join(" ")))]),
+        ("many SETs", keys.iter().map(|key| request(format!("SET {key} 2"))).collect()),
+        ("a wide DEL", vec![request(format!("DEL {}", keys.join(" ")))]),
+    ] {
+        let queued = [vec![encode(&["MULTI"])], commands].concat();
+        for process in [&site.cluster.nodes[node], site.proxy()] {
+            let mut connection = connect(process);
+            exchange(&mut connection, &queued);
+            let outcome = connection.call(&["EXEC"]).map_or_else(|error| error.to_string(), |reply| reply.text());
+            println!("          {name}: {outcome:.60}");
+        }
+    }
+    keys.chunks(1000).for_each(|keys| store(site, vec![request(format!("DEL {}", keys.join(" ")))]));
+}
+
 /// The documents consist of distinct words, so the index is many times as large as they are.
 fn build_an_index(site: &mut Site, node: usize, random: &mut Random) {
     let keys: Vec<String> = (0..site.limit_bytes >> 20).map(|number| format!("text:{number}")).collect();
@@ -167,7 +197,9 @@ fn move_slots(site: &mut Site, node: usize, mut keys: Random) {
     let groups = group_count(&site.cluster.nodes[0]);
     for _ in (0..MOVED_SLOT_COUNT).filter(|_| groups > 1) {
         site.wait("a move starts", |site| {
-            let Some((slot, group)) = place(&site.cluster, node, &keys.next().to_string()) else { return false };
+            // With `--spread`, any other key would name the home slot, and no node has room for a second copy of it.
+            let key = format!("cache:{{{}}}", keys.next());
+            let Some((slot, group)) = place(&site.cluster, node, &key) else { return false };
             let target = group.parse::<usize>().expect("a group") % groups + 1;
             say(&site.cluster.nodes[node], &format!("CLUSTER KVORUM MOVE {slot} {target}")) == "OK"
         });

@@ -11,6 +11,7 @@
 //! | `KVORUM_SOAK_HALF_CORE=true` | Half a core for each process |
 //! | `KVORUM_SOAK_STORAGE`, `KVORUM_SOAK_GROUPS`, `KVORUM_SOAK_LIMIT_MIB` | The cluster of `drift` |
 //! | `KVORUM_SOAK_STANDBY=true` | A standby that copies the full cluster of `drift`, and must end with equal data |
+//! | `KVORUM_SOAK_SPREAD=true` | `--spread` in `drift`: the load is at home, and huge split transactions are an event |
 
 mod cases;
 mod drift;
