@@ -62,7 +62,7 @@ class Deployment:
     def clear(self) -> None:
         """Deletes all keys, and waits for the followers, whose work would otherwise fall into the next run."""
         assert self.processes, "the data of a server that someone else started must stay"
-        self.client(self.leader()).flushall()
+        self.client(self.nodes[0]).flushall()
         wait_until(
             lambda: len({tuple(group["applied"] for group in self.groups(node)) for node in self.nodes}) == 1,
             "the followers have caught up",

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 
 from applications.loads import LOADS
 
-SYSTEMS = ("valkey", "valkey-fsync", "leader", "proxy")
+SYSTEMS = ("valkey", "valkey-fsync", "leader", "proxy", "spread")
 NETWORKS = ("loopback", "delayed")
 DESCRIPTION = """Runs real applications on Valkey and on three Kvorum nodes in interleaved rounds, and prints a Markdown
 table. With --port it loads a server that is already running instead. bench/README.md describes the loads."""
@@ -43,8 +43,10 @@ def parse() -> argparse.Namespace:
     also = "a further Kvorum in the same rounds, with any flags for its nodes; repeatable"
     add("--also", type=build, action="append", default=[], metavar="'NAME=BINARY FLAGS'", help=also)
     add("--valkey-server", metavar="BINARY", help="by default, the one on PATH")
-    for flag, known in (("--loads", LOADS), ("--systems", SYSTEMS), ("--networks", NETWORKS)):
+    for flag, known in (("--loads", LOADS), ("--networks", NETWORKS)):
         add(flag, type=some_of(known), default=list(known), metavar="A,B", help=f"of {', '.join(known)} (default: all)")
+    systems = f"of {', '.join(SYSTEMS)} (default: all but the last)"
+    add("--systems", type=some_of(SYSTEMS), default=list(SYSTEMS[:-1]), metavar="A,B", help=systems)
     add("--delay-ms", type=positive, default=1, help="the round trip between nodes on the delayed network (default: 1)")
     add("--rounds", type=int, help="(default: 3, or 1 with --port)")
     add("--seconds", type=positive, default=2, help="the length of one run (default: 2)")
@@ -60,6 +62,6 @@ def parse() -> argparse.Namespace:
         parser.error("--port starts no servers, so it takes neither --kvorum nor --also")
     if len({"Kvorum", *dict(options.also)}) != 1 + len(options.also):
         parser.error("each --also needs a name of its own, other than Kvorum")
-    if not {"leader", "proxy"} & set(options.systems):
+    if not {"leader", "proxy", "spread"} & set(options.systems):
         options.networks = []
     return options

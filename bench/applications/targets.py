@@ -19,6 +19,8 @@ VALKEYS = {
     "valkey-fsync": ("Valkey, appendfsync always", ["--appendonly", "yes", "--appendfsync", "always"]),
 }
 ROUTES = {"leader": "at the leader", "proxy": "through a proxy"}
+# No load uses this prefix, so all their keys are at home.
+SPREAD_FLAGS = ["--spread", "spread:", "--groups", "3"]
 
 
 @dataclass(frozen=True)
@@ -66,4 +68,8 @@ def start_kvorums(options: argparse.Namespace, launcher: Launcher, setup: list[s
             setup.append(f"Delayed network: a PING between two nodes' hosts takes {found_ms:.2f} ms")
         for route in (name for name in options.systems if name in ROUTES):
             targets += [Target(f"{name} {ROUTES[route]}{suffix}", deployments[name], route) for name in builds]
+        if "spread" in options.systems:
+            for name, command in builds.items():
+                deployment = deploy_kvorum(launcher, [*command, *SPREAD_FLAGS], hosts)
+                targets.append(Target(f"{name} with spread and three groups{suffix}", deployment, "proxy"))
     return targets
