@@ -10,61 +10,23 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
 
-from checking import print_logs, read, until
+from checking import print_logs, until
+from loads import Loads
 from network import leave_machine_network
 from proxy_cluster import PORT, PROXY, SERVERS, Cluster, leads, page, take_lead
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-# Each load appends a line to the file LOAD.LOOP for every round of a loop, and ends when its input is closed.
 CLIENT_LOOPS = ["single", "pipeline", "multi", "script", "push", "pop"]
 LOADS = {
     "redis-py": (sys.executable, "proxy_load.py", CLIENT_LOOPS),
     "ioredis": ("node", "proxy_load.js", CLIENT_LOOPS),
     "celery": (sys.executable, "proxy_celery.py", ["sent", "runs"]),
 }
-# More than one, because a reply may have been on its way when the fault began.
-PROGRESS_ROUNDS = 5
 # One fault in this many is aimed at a follower.
 FOLLOWER_PERIOD = 7
-
-
-class Loads:
-    def __init__(self, stack):
-        self.processes = {}
-        env = {**os.environ, "SERVER_PORT": str(PORT), "PYTHONPATH": HERE}
-        for name, (program, file, _) in LOADS.items():
-            with open(f"{name}.log", "a") as log:
-                command = [program, os.path.join(HERE, file)]
-                process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=log, stderr=log)
-            self.processes[name] = stack.enter_context(process)
-            stack.callback(process.terminate)
-
-    def rounds(self, file):
-        for name, process in self.processes.items():
-            assert process.poll() is None, f"{name} has failed:\n{read(f'{name}.log')[-2000:]}"
-        return read(file).count("\n")
-
-    def wait_for(self, file, count):
-        until(lambda: self.rounds(file) >= count, f"{file} has {count} rounds", lambda: self.rounds(file))
-
-    def wait_for_progress(self):
-        files = [f"{name}.{loop}" for name, (_, _, loops) in LOADS.items() for loop in loops]
-        for file, count in [(file, self.rounds(file)) for file in files]:
-            self.wait_for(file, count + PROGRESS_ROUNDS)
-
-    def finish(self):
-        """Returns the summaries of the loads' final checks."""
-        for process in self.processes.values():
-            process.stdin.close()
-        until(lambda: all(process.poll() is not None for process in self.processes.values()), "the loads have ended")
-        for name, process in self.processes.items():
-            assert process.returncode == 0, f"{name} has failed:\n{read(f'{name}.log')[-2000:]}"
-        return [f"{name}: {read(f'{name}.log').splitlines()[-1]}" for name in LOADS]
 
 
 def strike(number, fault, host, cluster, loads):
@@ -85,7 +47,7 @@ def strike(number, fault, host, cluster, loads):
 
 def run(stack, options):
     cluster = Cluster(stack, options.kvorum)
-    loads, leader_faults = Loads(stack), 0
+    loads, leader_faults = Loads(stack, LOADS, PORT), 0
     # Four faults and three servers, so every twelve turns cover all pairs.
     faults = itertools.cycle([cluster.killed, cluster.paused, cluster.cut_off, cluster.cut_off_from_servers])
     for number, fault, host in zip(range(1, options.faults + 1), faults, itertools.cycle(SERVERS)):

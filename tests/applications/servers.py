@@ -67,7 +67,8 @@ class Nodes(restarts.Cluster):
         command = [self.kvorum, "server", "--port", str(port), "--data-dir", data, *self.flags_of(port)]
         env = dict(os.environ)
         if len(self.ports) > 1:
-            command += ["--initial-cluster", ",".join(f"127.0.0.1:{port}" for port in self.ports)]
+            founders = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+            command += ["--initial-cluster" if port in self.ports else "--join", founders]
             env = {**PATIENT_ELECTIONS, **env}
         with open(data + ".log", "a") as log:
             self.nodes[port] = subprocess.Popen(command, env=env, stdout=log, stderr=log)
@@ -126,11 +127,11 @@ class SentinelNodes(Nodes):
 
 
 class ProxiedNodes(Nodes):
-    """Three plain nodes, and a proxy on the port after theirs."""
+    """Plain nodes, and a proxy on the port after theirs."""
 
-    def __init__(self, options):
-        super().__init__(options, 3, ["--cluster-enabled", "no"])
-        self.proxy_port = options.port + 3
+    def __init__(self, options, count=3, flags=()):
+        super().__init__(options, count, ["--cluster-enabled", "no", *flags])
+        self.proxy_port = options.port + count
 
     def start_proxy(self):
         members = ",".join(f"127.0.0.1:{port}" for port in self.ports)
