@@ -132,14 +132,17 @@ impl Division {
     pub fn into_answer(self, protocol: Protocol) -> Answer {
         let Self { whole, mut steps, mut answer, refusal, open_count, reply_bytes, .. } = self;
         let mut reply = Reply::new(protocol);
-        let reason = WireError::Relayed(refusal.unwrap_or_default());
+        let reason = refusal.unwrap_or_default();
         if open_count > 0 && reply_bytes == 0 {
-            reason.reply(&mut reply);
+            reply.error(&reason);
             steps.clear();
         } else {
             reply.array(whole.commands().len());
             reply.reserve(reply_bytes);
         }
+        // Only that part was discarded.
+        let reason =
+            WireError::Relayed(reason.trim_start_matches("EXECABORT Transaction discarded because of: ").to_owned());
         let refusal = WireError::PartlyDone { command: whole.row.name, reason: reason.into() };
         for (steps, Queued { row, .. }) in steps.chunk_by(|one, next| one.command == next.command).zip(whole.commands())
         {
