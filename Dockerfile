@@ -5,11 +5,15 @@
 #   docker run -p 6379:6379 -e KVORUM_REQUIREPASS=secret -v kvorum-data:/data kvorum
 
 FROM rust:1.95-trixie AS build
+# For licences.py.
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source
 # Dependencies get a layer of their own, which a change to the source does not rebuild.
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY patches patches
 RUN mkdir src && touch src/lib.rs && cargo build --profile dist --locked --lib
+COPY conf/package/licences.py ./
+RUN python3 licences.py >third-party-licences
 COPY src src
 # Copied files keep their times, so cargo would take the empty library for the newer one.
 RUN touch src/lib.rs && cargo build --profile dist --locked
@@ -21,6 +25,8 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 RUN groupadd --gid 10001 kvorum && useradd --uid 10001 --gid kvorum --home-dir /data --shell /usr/sbin/nologin kvorum \
     && install -d -o 10001 -g 0 -m 775 /data
 COPY --from=build /source/target/dist/kvorum /usr/local/bin/kvorum
+COPY --from=build /source/third-party-licences /usr/share/doc/kvorum/third-party-licences
+COPY LICENSE /usr/share/doc/kvorum/copyright
 COPY --chown=10001:10001 conf/kvorum.toml /etc/kvorum/kvorum.toml
 # Every IPv4 address, and every IPv6 address if the kernel has IPv6.
 ENV KVORUM_BIND=0.0.0.0,-:: KVORUM_DATA_DIR=/data KVORUM_CONFIG=/etc/kvorum/kvorum.toml

@@ -1,4 +1,5 @@
-# At a tag such as v0.4.0, builds the packages and the image for x86-64 and ARM, and attaches them to a draft release.
+# At a tag such as v0.4.0, runs the tests, builds the packages and the image for x86-64 and ARM, and attaches them to a
+# draft release.
 name: Release
 
 on:
@@ -9,7 +10,22 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    # Not in a container, whose root may not make the namespaces and mounts that some tests make as root.
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: cargo +1.95 test --locked --no-fail-fast
+
   packages:
+    needs: tests
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -54,6 +70,7 @@ jobs:
           version="${GITHUB_REF_NAME#v}"
           mkdir -p built/source/target/dist
           tar -xzf packages/*.tar.gz -C built/source/target/dist --strip-components 2 --wildcards '*/bin/kvorum'
+          tar -xzf packages/*.tar.gz -C built/source --strip-components 4 --wildcards '*/third-party-licences'
           docker build --build-context build=built --tag "kvorum:$version" .
           docker run --rm "kvorum:$version" --version
           docker save --output image.tar "kvorum:$version"
