@@ -41,7 +41,10 @@ def build(scratch: Path, kvorum: Path) -> None:
     files = dict(base)
     for line in re.findall(r"^COPY (.*)", stage, re.MULTILINE):
         source, target = line.split()[-2:]
-        files |= with_libraries(kvorum, target) if "--from=build" in line else {target: (ROOT / source).read_bytes()}
+        if source.endswith("/kvorum"):
+            files |= with_libraries(kvorum, target)
+        elif "--from=" not in line:
+            files[target] = (ROOT / source).read_bytes()
     issue_certificate(public_authority(scratch))
     if re.search(r"^RUN .*apt-get install [^&]*\bca-certificates\b", stage, re.MULTILINE):
         files["/etc/ssl/certs/ca-certificates.crt"] = public_authority(scratch).with_suffix(".crt").read_bytes()
