@@ -25,8 +25,9 @@ pub async fn compute_reply(
     let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
     let permit = loop {
         client.account.wait_for_room().await;
+        let has_pass = !client.account.has_room();
         let permit = shared.computing.clone().acquire_owned().await.ok()?;
-        if client.account.has_room() {
+        if has_pass || client.account.has_room() {
             break permit;
         }
     };

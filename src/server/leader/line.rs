@@ -61,6 +61,7 @@ impl Line {
     /// Waits until a response begins to arrive. `None` if the channel ends first. Cancel-safe.
     pub async fn arrival(&mut self) -> Option<()> {
         if self.arrived.is_none() {
+            let _wait = self.client.account.await_peer();
             self.arrived = Some(unseal_extended(self.channel.receive().await?)?);
         }
         Some(())

@@ -109,7 +109,16 @@ pub struct Account {
     pub(super) is_exempt: AtomicBool,
     /// Since the last review, the node has refused to read what the client is sending.
     pub(super) was_held_back: AtomicBool,
+    /// How many of the client's calls wait for another node, and how many of its replies wait for room here.
+    pub(super) peer_waits: AtomicUsize,
+    pub(super) room_waits: AtomicUsize,
+    /// One of those replies may go on; see `eviction.rs`.
+    pub(super) has_pass: AtomicBool,
 }
+
+/// Counts a wait until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Wait<'a>(&'a AtomicUsize);
 
 /// Restores the previous activity when it is dropped.
 #[derive(Debug)]
@@ -288,10 +297,17 @@ impl Account {
 
     /// Cancel-safe.
     pub async fn wait_for_room(&self) {
-        while !self.has_room() {
+        while !self.has_room() && !self.has_pass.swap(false, Relaxed) {
+            let _wait = Wait::begin(&self.room_waits);
             self.budget.is_contended.store(true, Relaxed);
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
+    }
+
+    /// To be kept while the client waits for another node's response.
+    #[inline]
+    pub(crate) fn await_peer(&self) -> Wait<'_> {
+        Wait::begin(&self.peer_waits)
     }
 
     /// Waits only for `maxmemory-clients`. § A request has a grant of its own, so that writes do not wait behind unread
@@ -391,6 +407,19 @@ impl Account {
         let before = self.activity.load(Relaxed);
         self.activity.store(activity as u8, Relaxed);
         ActivityGuard(self, before)
+    }
+}
+
+impl<'a> Wait<'a> {
+    fn begin(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 

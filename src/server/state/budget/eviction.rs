@@ -34,6 +34,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// How far a client may fall behind that rate on a node that is short of memory.
 const STALL_MAX: Duration = Duration::from_millis(500);
+/// How long the client with priority may wait for another node before one reply gets a pass.
+const PASS_INTERVAL: Duration = Duration::from_millis(100);
 /// Stalled clients may keep this part of the working room.
 const STALLED_PART: u64 = 16;
 /// What the kernel may queue for one client of a full node.
@@ -45,6 +47,8 @@ pub struct Eviction {
     holders: Vec<Holder>,
     /// Shows the ledger the buffers that have no grants of their own.
     recorded: Option<Grant>,
+    /// Since when the client with priority has waited for another node, or since the last pass.
+    stuck_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -95,6 +99,19 @@ impl Eviction {
         let first = first.filter(|_| bytes_of(&Holder::has_unread) <= bytes_max / 4);
         protected.iter().chain(first).for_each(|holder| holder.client.account.has_priority.store(true, Relaxed));
 
+        // § That client may hold one group's reply and wait for another's leader, whose room is taken by replies that
+        // wait for room here. So those go on one by one, as far as the ledger allows.
+        let is_stuck = first.is_some_and(|holder| holder.client.account.peer_waits.load(Relaxed) > 0);
+        self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
+        if self.stuck_since.take_if(|since| now >= *since + PASS_INTERVAL).is_some() {
+            let waiting = shared
+                .clients
+                .with_stand_ins()
+                .into_iter()
+                .filter(|client| client.account.room_waits.load(Relaxed) > 0);
+            let next = waiting.max_by_key(|client| (client.account.bytes(), std::cmp::Reverse(client.id)));
+            next.into_iter().for_each(|client| client.account.has_pass.store(true, Relaxed));
+        }
         // Closing a few small clients would not help a node that is full of active ones.
         if bytes_of(&|holder| holder.deadline <= now) > bytes_max / 8 {
             let mut left = bytes.saturating_sub(exempt_bytes + bytes_of(&|holder| holder.client.is_killed()));
