@@ -22,7 +22,7 @@ use crate::group::indexing::missed::Missed;
 use crate::group::indexing::suspensions::Obstacle;
 use crate::keyspace::{KeptRecord, KeyAddress, Keyspace, TakenMarks};
 use crate::search::Definition;
-use crate::slot::{KeySlot, Slot, SlotSet};
+use crate::slot::{KEY_SLOTS_PER_SLOT, KeySlot, Slot, SlotSet, Spread};
 
 /// The due keys that one cut takes for each index.
 const DUE_KEYS_MAX: usize = 2048;
@@ -240,7 +240,7 @@ impl Cutter {
                 owned,
                 stale: if is_mixed { owned } else { unfinished.collect() },
                 filled_count: (!tracked.whole.is_empty()).then_some(tracked.filled_count),
-                stale_bucket_count: tracked.stale.len(),
+                stale_bucket_count: tracked.stale_count(keyspace, &owned),
                 progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
             };
             let (definition, ledger) = (tracked.definition.clone(), tracked.ledger.clone());
@@ -321,6 +321,18 @@ impl Tracked {
         });
         let Self { begun, missed, .. } = self;
         Self { begun, whole, filled_count, former, postponed, missed, ..new }
+    }
+
+    /// With `--spread`, one bucket may have most keys, so the stale buckets count by the keys that are left in them.
+    fn stale_count(&self, keyspace: &Keyspace, owned: &SlotSet) -> usize {
+        if !Spread::is_on() || self.stale.is_empty() {
+            return self.stale.len();
+        }
+        let left_part = |key_slot| self.begun.get(key_slot).map_or(1.0, |hash| f64::from(!*hash) / f64::from(u32::MAX));
+        let left: f64 =
+            self.stale.iter().map(|key_slot| keyspace.keys_in_slot(*key_slot) as f64 * left_part(key_slot)).sum();
+        let bucket_count = owned.iter().count() * KEY_SLOTS_PER_SLOT;
+        ((left / keyspace.counters().keys.max(1) as f64 * bucket_count as f64) as usize).max(1)
     }
 
     /// Returns the buckets that may have documents and lose them. A bucket that is not owned needs no backfill.

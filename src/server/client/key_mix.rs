@@ -11,6 +11,8 @@ pub(crate) struct KeyMix(Vec<(KeySlot, Vec<u8>)>);
 impl KeyMix {
     /// More than an error shows.
     const KEY_BYTES_MAX: usize = 1024;
+    /// Stands for a script without keys. It is at home, because no prefix has a star.
+    pub const NO_KEY: &[u8] = b"*script";
 
     pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut mix = Self::default();
@@ -43,7 +45,16 @@ impl KeyMix {
     /// A single key is one that a script has reached without declaring any.
     #[cold]
     pub fn error(&self) -> WireError {
+        self.error_with("")
+    }
+
+    /// `remark` follows the keys.
+    #[cold]
+    pub fn error_with(&self, remark: &str) -> WireError {
         let text = match &self.0[..] {
+            [(KeySlot::HOME, home), (_, spread)] | [(_, spread), (KeySlot::HOME, home)] if home == Self::NO_KEY => {
+                format!("a script without KEYS runs at home and {} is spread", shown_key(spread))
+            }
             [(KeySlot::HOME, home), (_, spread)] | [(_, spread), (KeySlot::HOME, home)] => {
                 format!("{} is at home and {} is spread", shown_key(home), shown_key(spread))
             }
@@ -54,6 +65,6 @@ impl KeyMix {
             _ => return WireError::CrossSlot,
         };
         let prefixes = Spread::in_force().map(Spread::to_string).unwrap_or_default();
-        WireError::KeysApart(format!("{text} (the setting spread is {prefixes:.200})").into())
+        WireError::KeysApart(format!("{text}{remark} (the setting spread is {prefixes:.200})").into())
     }
 }

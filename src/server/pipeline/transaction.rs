@@ -96,7 +96,8 @@ impl Pipeline<'_, '_> {
                 request.watched().into_iter().for_each(|watched| mix.add_all(&watched.mix));
                 // § With `--spread`, the keys' names decide here, and leaders do not compare key slots again.
                 if mix.is_apart() && (mix.has_home() || !is_plain || request.watched().is_some()) {
-                    return Err(mix.error());
+                    let remark = ", in a transaction with WATCH, a script or a command without keys";
+                    return Err(mix.error_with(if mix.has_home() { "" } else { remark }));
                 }
                 return Ok(Some((request, mix.is_apart())));
             }
@@ -149,6 +150,8 @@ impl Pipeline<'_, '_> {
         let transaction = self.session.transaction.as_mut().expect("the caller has checked");
         if Spread::is_on() && first_key_slot(row, args).is_some() {
             command::keys_of(row, args).for_each(|key| transaction.mix.add(key));
+        } else if Spread::is_on() && matches!(row.run, Run::Node(NodeCommand::Eval(_))) {
+            transaction.mix.add(KeyMix::NO_KEY);
         }
         transaction.queue(row, args)
     }

@@ -133,7 +133,7 @@ impl Division {
         let Self { whole, mut steps, mut answer, refusal, open_count, reply_bytes, .. } = self;
         let mut reply = Reply::new(protocol);
         let reason = refusal.unwrap_or_default();
-        if open_count > 0 && reply_bytes == 0 {
+        if open_count > 0 && (reply_bytes == 0 || !whole.may_write()) {
             reply.error(&reason);
             steps.clear();
         } else {

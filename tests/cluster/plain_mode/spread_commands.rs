@@ -18,7 +18,12 @@ const KEYS: [&str; 5] = ["a", "b", "cache:a", "cache:c", "cache:e"];
 
 /// A line of requests, and then a line of their replies without `QUEUED`. Each transcript begins without keys.
 const TRANSCRIPTS: [&str; 6] = [AT_HOME, SPLIT, MISTAKES, MIXES, SCRIPTS, WHOLE_KEYSPACE];
-const ABBREVIATIONS: [(&str, &str); 6] = [
+const ABBREVIATIONS: [(&str, &str); 7] = [
+    (
+        "<whole>",
+        "<cross>: \"cache:c\" and \"cache:d\" are spread, without a common hash tag, in a transaction with WATCH, a \
+         script or a command without keys <setting>",
+    ),
     ("<mixed>", r#"<cross>: "a" is at home and "cache:c" is spread <setting>"#),
     ("<apart>", r#"<cross>: "cache:c" and "cache:d" are spread, without a common hash tag <setting>"#),
     ("<cross>", "CROSSSLOT Keys in request don't hash to the same slot"),
@@ -72,9 +77,11 @@ const MIXES: &str = r#"
     MULTI ; SET cache:c 1 ; SET cache:d 1 ; SET a 1 ; EXEC ; MULTI ; MSET a 1 cache:c 1 ; EXEC
     OK ; <mixed> ; OK ; <mixed> ; <aborted>
     WATCH a ; MULTI ; SET cache:c 1 ; EXEC ; WATCH cache:c ; MULTI ; MSET cache:c 1 cache:d 1 ; EXEC
-    OK ; OK ; <mixed> ; OK ; OK ; <apart>
+    OK ; OK ; <mixed> ; OK ; OK ; <whole>
+    MULTI ; SET cache:c 1 ; EVAL return(1) 0 ; EXEC
+    OK ; <cross>: a script without KEYS runs at home and "cache:c" is spread <setting>
     MULTI ; SET cache:c 1 ; EVAL return(1) 1 cache:d ; EXEC ; MULTI ; RENAME cache:c cache:d ; EXEC ; DBSIZE
-    OK ; <apart> ; OK ; <apart> ; <aborted> ; 0"#;
+    OK ; <whole> ; OK ; <apart> ; <aborted> ; 0"#;
 
 const SCRIPTS: &str = r#"
     EVAL redis.call('INCR','a')redis.call('INCR','cache:c') 1 a
@@ -153,6 +160,23 @@ fn a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection() {
     wait_for_reply(&cluster.nodes[0], &format!("EXISTS {own_key}"), "0");
     cluster.nodes[1].kill();
     assert_eq!(client.receive().expect_err("no reply is true").kind(), ErrorKind::UnexpectedEof);
+}
+
+#[test]
+fn clients_that_hold_parts_of_large_spread_replies_do_not_wait_for_each_other_for_ever() {
+    let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--maxmemory-clients", "2mb"]].concat());
+    let (keys, value) = (&KEYS[2..], "v".repeat(3 << 20));
+    keys.iter().for_each(|key| wait_for_reply(&cluster.nodes[0], &format!("SET {key} {value}"), "OK"));
+    let (read, expected) = (format!("MGET {}", keys.join(" ")), [&value[..]; 3].join(" "));
+    for requests in [format!("MULTI ; {read} ; EXEC"), read] {
+        std::thread::scope(|scope| {
+            for node in cluster.nodes.iter().cycle().take(9) {
+                let (mut client, requests, expected) = (connect(node), &requests, &expected);
+                client.set_timeout(LONG_WAIT);
+                scope.spawn(move || assert!(run(&mut client, requests).ends_with(expected), "{requests}"));
+            }
+        });
+    }
 }
 
 /// The replies other than `QUEUED`.
