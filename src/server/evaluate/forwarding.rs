@@ -16,13 +16,15 @@ use crate::server::evaluate::note::{Note, answers_of};
 use crate::server::evaluate::planned;
 use crate::server::evaluate::proposal::answer_with;
 use crate::server::evaluate::request::{Answer, Request, Routable, Series};
-use crate::server::leader::{Attempt, Exchange, Purpose, Response, Subject};
+use crate::server::leader::{Attempt, Exchange, Purpose, Received, Response, Subject};
 use crate::server::state::Shared;
 
 /// A series whose call is under way.
 pub struct Forwarded {
     exchange: Exchange,
     group: GroupId,
+    /// What [`Self::receive`] has found.
+    received: Option<Option<Received>>,
 }
 
 impl Forwarded {
@@ -51,14 +53,28 @@ impl Forwarded {
         let sent = series.clone();
         let encoded = offload_if_long(series.bytes(), move || encode_requests(&sent)).await;
         let exchange = encoded.and_then(|(call, commands)| exchange.send(call, commands, session));
-        Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group })
+        Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group, received: None })
+    }
+
+    /// Waits for the response, unless that is done.
+    pub async fn receive(&mut self, series: &Series, shared: &Shared) {
+        if self.received.is_none() {
+            self.received =
+                Some(self.exchange.receive([Subject::KeySlot(series.requests[0].1)].into_iter(), shared).await);
+        }
     }
 
     /// There may be fewer answers than requests. The other requests have not run.
-    pub async fn complete(self, series: &Arc<Series>, shared: &Shared, session: &mut Session) -> Attempt<Vec<Answer>> {
-        let (Self { exchange, group }, subject) = (self, Subject::KeySlot(series.requests[0].1));
+    pub async fn complete(
+        mut self,
+        series: &Arc<Series>,
+        shared: &Shared,
+        session: &mut Session,
+    ) -> Attempt<Vec<Answer>> {
+        self.receive(series, shared).await;
+        let Self { exchange, group, received } = self;
         let ticket = exchange.ticket();
-        match exchange.complete([subject].into_iter(), shared, session).await {
+        match exchange.end(received.flatten(), session) {
             (_, Response::NotDone) => Attempt::NotDone,
             (data, Response::Evaluated { .. }) => {
                 let (sent, bytes) = (series.clone(), data.len());

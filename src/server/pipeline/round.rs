@@ -223,8 +223,17 @@ impl<'a> Rounds<'a> {
             }
         }
         let proposed: Few<_> = match &local[..] {
-            [(_, series, group)] => smallvec![propose(group, series, shared, session).await],
-            all => join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session))).await.into(),
+            [] if forwarded.len() <= 1 => Few::new(),
+            [(_, series, group)] if forwarded.is_empty() => smallvec![propose(group, series, shared, session).await],
+            all => {
+                // § A leader closes a client whose long response is neither pulled nor parked, so none waits its turn.
+                let receiving: Vec<_> = forwarded
+                    .iter_mut()
+                    .filter_map(|(_, series, sent)| Some(sent.as_mut().ok()?.receive(series, shared)))
+                    .collect();
+                let proposing = join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session)));
+                tokio::join!(proposing, join_all(receiving)).0.into()
+            }
         };
         let mut result = Ok(());
         for ((places, series, _), proposed) in local.into_iter().zip(proposed) {

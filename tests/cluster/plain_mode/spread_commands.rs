@@ -168,7 +168,9 @@ fn clients_that_hold_parts_of_large_spread_replies_do_not_wait_for_each_other_fo
     let (keys, value) = (&KEYS[2..], "v".repeat(3 << 20));
     keys.iter().for_each(|key| wait_for_reply(&cluster.nodes[0], &format!("SET {key} {value}"), "OK"));
     let (read, expected) = (format!("MGET {}", keys.join(" ")), [&value[..]; 3].join(" "));
-    for requests in [format!("MULTI ; {read} ; EXEC"), read] {
+    for requests in
+        [format!("MULTI ; {read} ; EXEC"), format!("MULTI ; DEL cache:1 cache:2 cache:3 ; {read} ; EXEC"), read]
+    {
         std::thread::scope(|scope| {
             for node in cluster.nodes.iter().cycle().take(9) {
                 let (mut client, requests, expected) = (connect(node), &requests, &expected);
