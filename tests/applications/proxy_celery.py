@@ -39,7 +39,7 @@ def main():
     with ExitStack() as stack, redis.Redis.from_url(url(2), socket_timeout=PATIENCE) as broker:
         command = ["celery", "--app", "proxy_celery", "worker", "--concurrency", "1", "--hostname"]
         workers = {name: stack.enter_context(running(name, *command, name)) for name in WORKERS}
-        until(lambda: len(app.control.ping(timeout=10, limit=len(WORKERS))) == len(WORKERS), "both workers answer")
+        until(lambda: len(app.control.ping(limit=len(WORKERS))) == len(WORKERS), "both workers answer")
         while not select.select([sys.stdin], [], [], 0)[0]:
             check_workers(workers)
             for _ in range(until(lambda: BACKLOG_MAX - backlog(), "the workers run tasks")):
