@@ -1,7 +1,8 @@
-//! Nodes of earlier and later releases.
+//! Nodes of other releases and processors.
 //!
 //! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_4` may name binaries of those releases. Without them, this build stands in:
-//! it then knows only the release's feature level and speaks only its peer protocol.
+//! it then knows only the release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
+//! `tests/build-arm` prints; its stand-in has other key hashes.
 
 use kvorum::raft::known_level;
 
@@ -18,6 +19,8 @@ pub enum Build {
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
+    /// The current release on another processor.
+    Arm,
     /// A later release, which knows one more feature level.
     Next,
 }
@@ -29,16 +32,17 @@ impl Build {
             Self::Release02 => 2,
             Self::Release03 => 3,
             Self::Release04 => 4,
-            Self::Current | Self::OtherHash => known_level().into(),
+            Self::Current | Self::OtherHash | Self::Arm => known_level().into(),
             Self::Next => Self::Current.level() + 1,
         }
     }
 
     fn program(self) -> String {
-        let variable = format!("KVORUM_RELEASE_0_{}", self.level());
+        let variable =
+            if self == Self::Arm { "KVORUM_ARM".to_owned() } else { format!("KVORUM_RELEASE_0_{}", self.level()) };
         std::env::var(&variable).unwrap_or_else(|_| {
-            if self.level() < Self::Current.level() {
-                println!("{variable} is not set: this build stands in for that release");
+            if self == Self::Arm || self.level() < Self::Current.level() {
+                println!("{variable} is not set: this build stands in");
             }
             KVORUM.to_owned()
         })
@@ -49,7 +53,8 @@ pub fn start_as(node: &mut Node, build: Build) {
     node.program[0] = build.program();
     let pretended = if build.level() == Build::Current.level() { String::new() } else { build.level().to_string() };
     node.set_environment("_KVORUM_LEVEL", &pretended);
-    node.set_environment("_KVORUM_HASH_VARIANT", if build == Build::OtherHash { "1" } else { "" });
+    let has_other_hash = build == Build::OtherHash || (build == Build::Arm && node.program[0] == KVORUM);
+    node.set_environment("_KVORUM_HASH_VARIANT", if has_other_hash { "1" } else { "" });
     node.start();
 }
 

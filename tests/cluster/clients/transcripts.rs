@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use self::format::{Runner, TRANSCRIPTS, check, print_reply};
+use crate::harness::builds::{Build, start_cluster};
 use crate::harness::oracle::Oracle;
 use crate::harness::spilling::{figure, start_cold, wait_until_cold};
 use crate::harness::{Cluster, Connection, eventually};
@@ -37,6 +38,12 @@ fn run_all(runner: Runner, port: u16, before_request: &dyn Fn()) {
 #[test]
 fn a_node_answers_the_transcripts_as_the_command_table_does() {
     let cluster = Cluster::start(1, &[]);
+    run_all(Runner::Kvorum, cluster.nodes[0].port, &|| ());
+}
+
+#[test]
+fn an_arm_node_answers_the_transcripts() {
+    let cluster = start_cluster(&[Build::Arm]);
     run_all(Runner::Kvorum, cluster.nodes[0].port, &|| ());
 }
 

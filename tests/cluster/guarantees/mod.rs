@@ -9,5 +9,6 @@ mod failing_start;
 mod failing_sync;
 mod failures;
 mod power_loss;
+mod processors;
 mod redisraft;
 mod slowness;
