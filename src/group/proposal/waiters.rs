@@ -13,12 +13,15 @@
 //!   leaves, its keys are marked again, so that what it has left over goes to the next waiter.
 //! * § Time alone can serve XREADGROUP CLAIM. Each time the proposer checks a key, it sets an alarm for when the key's
 //!   next pending entry can be claimed.
+//! * § Workers take the registry's lock, so a waiter with many keys joins and leaves its queues in steps. The waiter is
+//!   not idle meanwhile, and so makes no attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::Timestamp;
@@ -38,6 +41,10 @@ const ATTEMPTS_MAX: usize = 1024;
 const ATTEMPT_BYTES_MAX: usize = 1 << 20;
 /// § An entry whose other ops exceed this size takes no attempts, so that it still fits in a message to a follower.
 const OTHER_BYTES_MAX: usize = 256 << 20;
+/// Keys that are visited before others get a turn at the registry's lock. Few, since apply takes it for each op.
+const KEYS_AT_ONCE: usize = 64;
+/// The marked keys that the proposer looks at for one entry. The others stay marked.
+const CHECKED_KEYS_MAX: usize = 4096;
 
 /// A blocking command, with all that its attempts need.
 #[derive(Debug, Clone)]
@@ -70,6 +77,8 @@ pub struct Waiters {
 struct Registry {
     waiters: BTreeMap<WaiterId, Waiter>,
     queues: BTreeMap<KeySlot, BTreeMap<Bytes, KeyQueues>>,
+    /// The keys whose deletion ends a wait.
+    needed: BTreeSet<Bytes>,
     marked: BTreeSet<Bytes>,
     alarms: Alarms,
 }
@@ -81,8 +90,10 @@ struct Waiter {
     ticket: Option<CallTicket>,
     /// Sends the command's timeout when the first attempt has found nothing.
     registered: Option<oneshot::Sender<u64>>,
-    /// `Some` while the waiter stands in the queues of its keys.
-    wait: Option<Wait>,
+    /// `Some` once the first attempt has found nothing.
+    wait: Option<Arc<Wait>>,
+    /// The waiter stands in the queues of this many of its keys, counted from the first.
+    seat_count: usize,
     timeout_reply: BytesMut,
     /// The channel to the connection; `None` while an attempt is under way.
     idle: Option<oneshot::Sender<ChunkOutcome>>,
@@ -109,6 +120,7 @@ impl Waiters {
             ticket,
             registered: Some(sender),
             wait: None,
+            seat_count: 0,
             timeout_reply: BytesMut::new(),
             idle: None,
             is_leaving: false,
@@ -122,7 +134,7 @@ impl Waiters {
         let mut registry = self.registry.lock();
         let Some(waiter) = registry.waiters.get_mut(&id) else { return };
         waiter.is_leaving = true;
-        registry.leave_if_idle(id);
+        leave_if_idle(&mut registry, id);
         self.publish(&mut registry);
     }
 
@@ -133,24 +145,23 @@ impl Waiters {
 
     pub fn remove(&self, id: WaiterId) {
         let mut registry = self.registry.lock();
-        registry.leave_queues(id);
-        registry.waiters.remove(&id);
+        leave_queues(&mut registry, id);
+        let _freed_without_lock = registry.waiters.remove(&id);
         self.publish(&mut registry);
+        drop(registry);
     }
 
     /// Removes a waiter from its queues, which makes the next waiter first in line. Call this at apply when an attempt
     /// has ended its command.
     pub fn note_served(&self, id: WaiterId) {
         let mut registry = self.registry.lock();
-        registry.leave_queues(id);
+        leave_queues(&mut registry, id);
         self.publish(&mut registry);
     }
 
     pub fn awaited_keys(&self) -> AwaitedKeys {
         let registry = self.registry.lock();
-        let keys = registry.queues.values().flat_map(BTreeMap::values);
-        let needed = keys.clone().filter(|queues| queues.is_needed()).count();
-        AwaitedKeys { all: keys.count(), needed }
+        AwaitedKeys { all: registry.queues.values().map(BTreeMap::len).sum(), needed: registry.needed.len() }
     }
 
     pub fn is_awaited(&self, key: &[u8]) -> bool {
@@ -165,45 +176,65 @@ impl Waiters {
     /// Call this at apply when an attempt has found nothing. `said` holds what the command waits for and its reply for
     /// a timeout, and is used only at the first attempt.
     pub fn keep_waiting(&self, id: WaiterId, outcome: oneshot::Sender<ChunkOutcome>, said: Option<(Wait, BytesMut)>) {
-        let mut guard = self.registry.lock();
-        let registry = &mut *guard;
+        let (wait, timeout_reply) = said.map(|(wait, reply)| (Arc::new(wait), reply)).unzip();
+        let replacing = wait.as_ref().filter(|wait| !wait.replaced_words.is_empty());
+        let args = replacing.and_then(|wait| self.request(id).map(|request| wait.applied_to(&request.args.args())));
+        let mut registry = self.registry.lock();
+        let Some(waiter) = registry.waiters.get_mut(&id) else { return };
+        // After a later attempt the keys are marked again, since other waiters may have been held back for it.
+        let mut to_mark = waiter.wait.clone();
+        if let (Some(wait), Some(timeout_reply), Some(registered)) = (&wait, timeout_reply, waiter.registered.take()) {
+            if let Some(args) = args {
+                waiter.request.args = args;
+            }
+            (waiter.wait, waiter.timeout_reply) = (Some(wait.clone()), timeout_reply);
+            in_steps(&mut registry, |registry| registry.join_next_queue(id));
+            to_mark = wait.claim_idle_ms.map(|_| wait.clone());
+            let _ = registered.send(wait.timeout_ms);
+        }
         let Some(waiter) = registry.waiters.get_mut(&id) else { return };
         waiter.idle = Some(outcome);
-        if let (Some((wait, timeout_reply)), Some(registered)) = (said, waiter.registered.take()) {
-            waiter.request.args = wait.applied_to(&waiter.request.args.args());
-            for (key_index, key) in wait.keys.iter().enumerate() {
-                let queues = registry.queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
-                queues.join(Seat { id, database: waiter.request.database, wait: &wait, key_index });
+        leave_if_idle(&mut registry, id);
+        let mut keys = to_mark.iter().flat_map(|wait| &wait.keys);
+        in_steps(&mut registry, |registry| {
+            let key = keys.next()?;
+            if registry.queues_of(key).is_some() {
+                registry.marked.insert(key.clone());
             }
-            if wait.claim_idle_ms.is_some() {
-                registry.marked.extend(wait.keys.iter().cloned());
-            }
-            let _ = registered.send(wait.timeout_ms);
-            (waiter.wait, waiter.timeout_reply) = (Some(wait), timeout_reply);
-        } else {
-            // Mark the keys again, since later waiters may have been held back for this attempt.
-            registry.marked.extend(waiter.wait.iter().flat_map(|wait| wait.keys.iter().cloned()));
-        }
-        registry.leave_if_idle(id);
-        self.publish(registry);
+            Some(())
+        });
+        self.publish(&mut registry);
+        // The waiter may have been removed, and its keys are then freed here.
+        drop(registry);
     }
 
     /// Marks the awaited keys that an applied op may have changed. Call this for every op but an attempt that found
     /// nothing.
     pub fn note_applied(&self, op: Outline<'_>) {
-        let mut guard = self.registry.lock();
-        let registry = &mut *guard;
-        let keys = registry.awaited_keys_of(op);
-        if keys.is_empty() {
-            return;
-        }
-        if op.may_feed() {
-            for key in &keys {
-                registry.queues_of(key).into_iter().for_each(KeyQueues::note_fed);
+        let (mut registry, mut has_marked) = (self.registry.lock(), false);
+        let mut mark = |registry: &mut Registry, key: Bytes| {
+            if op.may_feed() {
+                registry.queues_of(&key).into_iter().for_each(KeyQueues::note_fed);
             }
+            registry.marked.insert(key);
+            has_marked = true;
+        };
+        if op.concerns_all_keys() {
+            for key in registry.awaited_keys_of(op) {
+                mark(&mut registry, key);
+            }
+        } else if registry.may_await_keys_of(op) {
+            let mut words = op.words();
+            in_steps(&mut registry, |registry| {
+                if let Some(key) = registry.awaited_key(op, words.next()?) {
+                    mark(registry, key);
+                }
+                Some(())
+            });
         }
-        registry.marked.extend(keys);
-        self.publish(registry);
+        if has_marked {
+            self.publish(&mut registry);
+        }
     }
 
     /// Adds the attempts that are due to an entry's submissions. They go behind the ops that may feed them, and before
@@ -211,7 +242,8 @@ impl Waiters {
     pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, time: Time, level: u16) {
         let mut registry = self.registry.lock();
         registry.ring_alarms(time.clock);
-        let mut keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, Vec::new())).collect_tree();
+        let marked = std::iter::from_fn(|| registry.marked.pop_first()).take(CHECKED_KEYS_MAX);
+        let mut keys = marked.map(|key| (key, Vec::new())).collect_tree();
         let goes_last = |submission: &mut Submission| {
             let goes_last = submission.chunk.waiter.is_some_and(|id| !registry.keeps_its_place(id, &keys));
             if !goes_last {
@@ -240,6 +272,11 @@ impl Waiters {
         }
         submissions.extend(round.attempts.into_iter().chain(newcomers));
         self.publish(&mut registry);
+    }
+
+    /// Whether the marked keys take the proposer more than one round.
+    pub(crate) fn has_many_marks(&self) -> bool {
+        self.is_in_use() && self.registry.lock().marked.len() > CHECKED_KEYS_MAX
     }
 
     /// The time of the earliest alarm. Only [`Self::add_attempts`] can make it earlier.
@@ -279,49 +316,67 @@ impl Registry {
         waiter.is_some_and(|waiter| !waiter.request.args.args().iter().any(|word| due.contains_key(word)))
     }
 
-    fn leave_if_idle(&mut self, id: WaiterId) {
-        let Some(waiter) = self.waiters.get_mut(&id).filter(|waiter| waiter.is_leaving) else { return };
-        if let Some(outcome) = waiter.idle.take() {
-            let _ =
-                outcome.send(ChunkOutcome::FoundNothing { timeout_reply: std::mem::take(&mut waiter.timeout_reply) });
-            self.leave_queues(id);
+    /// `None` if the waiter stands in all of its queues, or is leaving.
+    fn join_next_queue(&mut self, id: WaiterId) -> Option<()> {
+        let waiter = self.waiters.get_mut(&id).filter(|waiter| !waiter.is_leaving)?;
+        let (wait, key_index) = (waiter.wait.as_deref()?, waiter.seat_count);
+        let key = wait.keys.get(key_index)?;
+        let queues = self.queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
+        queues.join(Seat { id, database: waiter.request.database, wait, key_index });
+        if wait.group.is_some() {
+            self.needed.insert(key.clone());
         }
+        waiter.seat_count += 1;
+        Some(())
     }
 
-    fn leave_queues(&mut self, id: WaiterId) {
-        let Some(waiter) = self.waiters.get_mut(&id) else { return };
-        let Some(wait) = waiter.wait.take() else { return };
-        for (key_index, key) in wait.keys.iter().enumerate() {
-            let key_slot = KeySlot::of_key(key);
-            let Some(keys) = self.queues.get_mut(&key_slot) else { continue };
-            let Some(queues) = keys.get_mut(key) else { continue };
-            queues.leave(Seat { id, database: waiter.request.database, wait: &wait, key_index });
-            if !queues.is_empty() {
-                // The element that this waiter was to get may still be there.
-                self.marked.insert(key.clone());
-                continue;
-            }
+    /// `None` if the waiter stands in no queue.
+    fn leave_last_queue(&mut self, id: WaiterId) -> Option<()> {
+        let waiter = self.waiters.get_mut(&id)?;
+        waiter.seat_count = waiter.seat_count.checked_sub(1)?;
+        let (wait, key_index) = (waiter.wait.as_deref()?, waiter.seat_count);
+        let key = &wait.keys[key_index];
+        let key_slot = KeySlot::of_key(key);
+        // A command may name a key twice.
+        let Some(keys) = self.queues.get_mut(&key_slot) else { return Some(()) };
+        let Some(queues) = keys.get_mut(key) else { return Some(()) };
+        queues.leave(Seat { id, database: waiter.request.database, wait, key_index });
+        if !queues.is_needed() {
+            self.needed.remove(key);
+        }
+        if queues.is_empty() {
+            self.marked.remove(key);
             self.alarms.set(key, None);
             if keys.remove(key).is_some() && keys.is_empty() {
                 self.queues.remove(&key_slot);
             }
+        } else {
+            // The element that this waiter was to get may still be there.
+            self.marked.insert(key.clone());
+        }
+        Some(())
+    }
+
+    /// The keys whose waits the op may end. An argument that merely looks like such a key does no harm.
+    fn awaited_keys_of(&self, op: Outline<'_>) -> BTreeSet<Bytes> {
+        if op.is_flush_or_swap() && !op.may_feed() {
+            self.needed.clone()
+        } else if op.concerns_all_keys() {
+            self.queues.values().flat_map(BTreeMap::keys).cloned().collect_tree()
+        } else if self.may_await_keys_of(op) {
+            op.words().filter_map(|word| self.awaited_key(op, word)).collect_tree()
+        } else {
+            BTreeSet::new()
         }
     }
 
-    /// The awaited keys that the op may change. An argument that merely looks like such a key does no harm.
-    fn awaited_keys_of(&self, op: Outline<'_>) -> BTreeSet<Bytes> {
-        let (is_joint, key_slot) = (op.header.is_joint, op.header.key_slot);
-        if op.concerns_all_keys() {
-            return self.queues.values().flat_map(BTreeMap::keys).cloned().collect_tree();
-        }
-        if !is_joint && !self.queues.contains_key(&key_slot) {
-            return BTreeSet::new();
-        }
-        let awaited = |word: &[u8]| {
-            let key_slot = if is_joint { KeySlot::of_key(word) } else { key_slot };
-            self.queues.get(&key_slot)?.get_key_value(word).map(|(key, _)| key.clone())
-        };
-        op.words().filter_map(awaited).collect_tree()
+    fn may_await_keys_of(&self, op: Outline<'_>) -> bool {
+        op.header.is_joint || self.queues.contains_key(&op.header.key_slot)
+    }
+
+    fn awaited_key(&self, op: Outline<'_>, word: &[u8]) -> Option<Bytes> {
+        let key_slot = if op.header.is_joint { KeySlot::of_key(word) } else { op.header.key_slot };
+        self.queues.get(&key_slot)?.get_key_value(word).map(|(key, _)| key.clone())
     }
 
     /// Adds to `keys` the awaited keys that the chunk's ops may feed, with what each op is expected to add.
@@ -351,10 +406,10 @@ impl Registry {
             })
         });
         // BLMOVE feeds its destination, for which others may wait.
-        let (sources, mut fed) =
-            (waiter.wait.as_ref().map(|wait| wait.keys.clone()).unwrap_or_default(), BTreeMap::new());
+        let (wait, mut fed) = (waiter.wait.clone(), BTreeMap::new());
         self.expect(&chunk, &mut fed);
-        for (key, feeds) in fed.into_iter().filter(|(key, _)| !sources.contains(key)) {
+        for (key, feeds) in fed.into_iter().filter(|(key, _)| wait.as_ref().is_none_or(|wait| !wait.keys.contains(key)))
+        {
             round.keys.entry(key).or_default().extend(feeds);
         }
         round.bytes += chunk.bytes();
@@ -392,5 +447,27 @@ impl Chunk {
             None => chunk.push_targeted_read(request.target, request.args.clone(), Default::default()),
         }
         Ok(chunk)
+    }
+}
+
+fn leave_if_idle(registry: &mut MutexGuard<'_, Registry>, id: WaiterId) {
+    let Some(waiter) = registry.waiters.get_mut(&id).filter(|waiter| waiter.is_leaving) else { return };
+    if let Some(outcome) = waiter.idle.take() {
+        let _ = outcome.send(ChunkOutcome::FoundNothing { timeout_reply: std::mem::take(&mut waiter.timeout_reply) });
+        leave_queues(registry, id);
+    }
+}
+
+/// Apply and the waiter's connection may both be in here. Each returns only when the waiter stands in no queue.
+fn leave_queues(registry: &mut MutexGuard<'_, Registry>, id: WaiterId) {
+    let Some(waiter) = registry.waiters.get_mut(&id) else { return };
+    (waiter.is_leaving, waiter.idle) = (true, None);
+    in_steps(registry, |registry| registry.leave_last_queue(id));
+}
+
+/// Repeats `step` until it returns `None`. Other threads may change the registry between two steps.
+fn in_steps(registry: &mut MutexGuard<'_, Registry>, mut step: impl FnMut(&mut Registry) -> Option<()>) {
+    while (0..KEYS_AT_ONCE).all(|_| step(registry).is_some()) {
+        MutexGuard::bump(registry);
     }
 }

@@ -62,6 +62,10 @@ impl Proposer {
     /// Runs until the group's handle or the intake's sender is dropped.
     pub async fn run(mut self) {
         while self.await_work().await {
+            // A round that proposes nothing may never wait.
+            if self.state.waiters.has_many_marks() {
+                tokio::task::yield_now().await;
+            }
             if self.backlog.is_full() {
                 self.appender.close_entry().await;
                 Box::pin(self.backlog.shrinks(&mut self.collector)).await;

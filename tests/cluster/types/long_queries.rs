@@ -238,6 +238,21 @@ fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
 }
 
 #[test]
+fn waiters_with_many_keys_are_served_in_order_and_leave_nothing() {
+    let (cluster, names) = (Cluster::start(1, PLAIN), many_names(20_000));
+    let [mut first, mut second, mut other] = [(); 3].map(|()| connect(&cluster.nodes[0]));
+    std::thread::scope(|scope| {
+        for (client, count, expected) in [(&mut first, 1.0, "k9999 a"), (&mut second, 2.0, "k9999 b")] {
+            let request = format!("BLPOP{names} k1 0");
+            scope.spawn(move || assert_eq!(say(client, &request), expected));
+            eventually(LONG_WAIT, String::new, || figure(&mut other, "blocked_clients") == count);
+        }
+        check(&mut other, &[("FLUSHALL", "OK"), ("RPUSH k9999 a b", "2")]);
+    });
+    eventually(LONG_WAIT, String::new, || figure(&mut other, "total_blocking_keys") == 0.0);
+}
+
+#[test]
 fn reads_that_keep_only_some_of_their_input_give_the_whole_answer() {
     let cluster = Cluster::start(1, PLAIN);
     let client = &mut connect(&cluster.nodes[0]);
