@@ -3,18 +3,25 @@
 //! A watch breaks when a change to one of its keys is applied. Expiry and flushes need no notice here: EXEC also checks
 //! that each key exists if and only if it did when it was watched. `group/replica/watching.rs` has that check.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 
 use crate::keyspace::{Change, Event};
 
+/// Changes that are looked up before others get a turn at the lock.
+const CHANGES_AT_ONCE: usize = 256;
+
+/// A tree, because a hash table would move all of its keys under the lock when it grows, and never shrink.
+type WatchersByKey = BTreeMap<Bytes, SmallVec<[Arc<Watcher>; 1]>>;
+
 /// The watches that are not broken yet, by key.
 #[derive(Debug, Default)]
-pub struct Watches(Mutex<HashMap<Bytes, Vec<Arc<Watcher>>>>);
+pub struct Watches(Mutex<WatchersByKey>);
 
 /// What the keys of one WATCH command share.
 #[derive(Debug)]
@@ -36,8 +43,11 @@ pub(super) struct Foreseen {
 
 impl Foreseen {
     pub fn note(&mut self, changes: Vec<Change>, watches: &Watches) {
-        let watchers = watches.0.lock();
-        for change in changes {
+        let mut watchers = watches.0.lock();
+        for (count, change) in (1_usize..).zip(changes) {
+            if count.is_multiple_of(CHANGES_AT_ONCE) {
+                MutexGuard::bump(&mut watchers);
+            }
             match change {
                 Change::Key { event, database, key } if breaks_watches(event) && watchers.contains_key(&key) => {
                     self.keys.insert((database, key));
@@ -73,7 +83,10 @@ impl Watches {
     /// Breaks the watches that these changes concern.
     pub fn note(&self, changes: &[Change]) {
         let mut watchers = self.0.lock();
-        for change in changes {
+        for (count, change) in (1_usize..).zip(changes) {
+            if count.is_multiple_of(CHANGES_AT_ONCE) {
+                MutexGuard::bump(&mut watchers);
+            }
             match change {
                 Change::Key { event, database, key } if breaks_watches(*event) => {
                     retain(&mut watchers, key, |watcher| !watcher.break_if_in(&[*database]));
@@ -83,9 +96,9 @@ impl Watches {
                     !of_key.is_empty()
                 }),
                 Change::Overflowed => {
-                    watchers
-                        .drain()
-                        .flat_map(|(_, of_key)| of_key)
+                    std::mem::take(&mut *watchers)
+                        .into_values()
+                        .flatten()
                         .for_each(|watcher| watcher.is_broken.store(true, Ordering::Relaxed));
                 }
                 Change::Key { .. } | Change::Flushed(_) => (),
@@ -106,7 +119,7 @@ fn breaks_watches(event: Event) -> bool {
     event.is_modification() && event != Event::Expired
 }
 
-fn retain(watchers: &mut HashMap<Bytes, Vec<Arc<Watcher>>>, key: &[u8], is_kept: impl Fn(&Arc<Watcher>) -> bool) {
+fn retain(watchers: &mut WatchersByKey, key: &[u8], is_kept: impl Fn(&mut Arc<Watcher>) -> bool) {
     let Some(of_key) = watchers.get_mut(key) else { return };
     of_key.retain(is_kept);
     if of_key.is_empty() {

@@ -135,7 +135,8 @@ impl Drop for Transaction {
 impl Watched {
     /// Those of the keys that are not watched yet. An error if they are too many.
     pub fn new_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> Result<Vec<Bytes>, WireError> {
-        let (mut new, mut bytes) = (Vec::new(), self.bytes);
+        let count_max = keys.size_hint().0.min(WATCHED_BYTES_MAX / OVERHEAD_BYTES);
+        let (mut new, mut bytes) = (Vec::with_capacity(count_max), self.bytes);
         for key in keys.map(|key| (database, Bytes::copy_from_slice(key))).filter(|key| !self.keys.contains(key)) {
             bytes += OVERHEAD_BYTES + key.1.len();
             if bytes > WATCHED_BYTES_MAX {
@@ -195,6 +196,7 @@ impl Watched {
 
     fn add_keys(&mut self, keys: &[Bytes], database: u8) {
         self.count += 1;
+        self.keys.reserve(keys.len());
         for key in keys {
             if Spread::is_on() {
                 self.mix.add(key);
