@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
+use smallvec::SmallVec;
 
 use crate::collections::SortedMap;
 use crate::command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
@@ -33,7 +34,7 @@ const CLIENT_SUBSCRIPTIONS_MAX: usize = 250_000;
 const PATTERNS_MAX: usize = 65_536;
 /// What all subscriptions of a node may take, each counted as its name and [`SUBSCRIPTION_BYTES`].
 const NODE_BYTES_MAX: usize = 1 << 30;
-/// About what a channel's first subscription takes beside the name.
+/// At least what a channel's first subscription takes beside the name.
 const SUBSCRIPTION_BYTES: usize = 320;
 /// Steps of pattern matching for one message: about ten milliseconds.
 pub const MATCH_STEPS_MAX: usize = 1 << 23;
@@ -43,8 +44,8 @@ const BURST_DELIVERIES_MAX: usize = 1 << 17;
 const STEPS_PER_DELIVERY: usize = 16;
 
 pub type Name = Arc<[u8]>;
-/// By client id.
-type Subscribers = BTreeMap<u64, Arc<Client>>;
+/// In the order of their ids. Most names have one subscriber, which then takes no allocation.
+type Subscribers = SmallVec<[Arc<Client>; 1]>;
 
 pub struct Subscriptions {
     registry: RwLock<Registry>,
@@ -95,6 +96,14 @@ struct Registry {
     relay: Option<Arc<Relay>>,
 }
 
+/// What the names of one request would add.
+#[derive(Default)]
+struct Demand {
+    subscription_count: usize,
+    pattern_count: usize,
+    bytes: usize,
+}
+
 impl std::fmt::Debug for Subscriptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.figures().fmt(f)
@@ -116,13 +125,18 @@ impl Subscriptions {
         names: &[&[u8]],
         mut confirm: Confirm<'_>,
     ) -> Result<(), PubsubError> {
-        let mut registry = self.registry.write();
-        registry.check_room(client, kind, names)?;
+        let (mut registry, mut demand) = (self.registry.write(), Demand::default());
+        for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
+            if number > 0 {
+                RwLockWriteGuard::bump(&mut registry);
+            }
+            registry.check_room(client, kind, names, &mut demand)?;
+        }
         for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
             if number > 0 {
                 RwLockWriteGuard::bump(&mut registry);
                 // Another client may have taken the node's room meanwhile.
-                registry.check_room(client, kind, names)?;
+                registry.check_room(client, kind, names, &mut Demand::default())?;
             }
             for name in names {
                 registry.add(client, kind, name);
@@ -175,7 +189,7 @@ impl Subscriptions {
     pub fn unsubscribe_slot(&self, slot: Slot) {
         let (mut registry, kind) = (self.registry.write(), SubscriptionKind::Shard);
         for name in registry.by_slot.get(&slot).cloned().unwrap_or_default() {
-            for client in registry.by_name[kind as usize][&name].clone().values() {
+            for client in &registry.by_name[kind as usize][&name].clone() {
                 registry.remove(client, kind, &name);
                 self.confirm(client, kind, kind.unsubscribe_word(), Some(&name), &mut Confirm::ByPush);
             }
@@ -196,7 +210,7 @@ impl Subscriptions {
                 });
                 pattern.into_iter().chain([channel, message]).for_each(|word| reply.bulk(word));
             });
-            subscribers.values().for_each(|client| client.push_to_listener(&mut push));
+            subscribers.iter().for_each(|client| client.push_to_listener(&mut push));
             count += subscribers.len();
         }
         Ok(count)
@@ -330,7 +344,7 @@ impl Registry {
     }
 
     fn count(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.by_name[kind as usize].get(name).map_or(0, BTreeMap::len)
+        self.by_name[kind as usize].get(name).map_or(0, SmallVec::len)
     }
 
     fn note_change(&mut self, kind: SubscriptionKind, name: &Name) {
@@ -344,20 +358,29 @@ impl Registry {
         self.by_client.get(&client.id).map_or_else(Vec::new, |own| own[kind as usize].iter().cloned().collect())
     }
 
-    fn check_room(&self, client: &Client, kind: SubscriptionKind, names: &[&[u8]]) -> Result<(), PubsubError> {
+    /// Adds `names` to `demand`, and checks that all of it fits.
+    fn check_room(
+        &self,
+        client: &Client,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        demand: &mut Demand,
+    ) -> Result<(), PubsubError> {
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(PubsubError::NameTooLong(NAME_BYTES_MAX));
         }
         let own = self.by_client.get(&client.id).map(|own| &own[kind as usize]);
-        let added = || names.iter().filter(|name| own.is_none_or(|own| !own.contains(**name)));
-        let known = &self.by_name[kind as usize];
-        if client.subscription_counts().iter().sum::<usize>() + added().count() > CLIENT_SUBSCRIPTIONS_MAX {
+        let (known, is_pattern) = (&self.by_name[kind as usize], kind == SubscriptionKind::Pattern);
+        for name in names.iter().filter(|name| own.is_none_or(|own| !own.contains(**name))) {
+            demand.subscription_count += 1;
+            demand.pattern_count += usize::from(is_pattern && !known.contains_key(*name));
+            demand.bytes += name.len() + SUBSCRIPTION_BYTES;
+        }
+        if client.subscription_counts().iter().sum::<usize>() + demand.subscription_count > CLIENT_SUBSCRIPTIONS_MAX {
             Err(PubsubError::TooManySubscriptions(CLIENT_SUBSCRIPTIONS_MAX))
-        } else if self.bytes + added().map(|name| name.len() + SUBSCRIPTION_BYTES).sum::<usize>() > NODE_BYTES_MAX {
+        } else if self.bytes + demand.bytes > NODE_BYTES_MAX {
             Err(PubsubError::SubscriptionsTooLarge(NODE_BYTES_MAX))
-        } else if kind == SubscriptionKind::Pattern
-            && known.len() + added().filter(|name| !known.contains_key(**name)).count() > PATTERNS_MAX
-        {
+        } else if is_pattern && known.len() + demand.pattern_count > PATTERNS_MAX {
             Err(PubsubError::TooManyPatterns(PATTERNS_MAX))
         } else {
             Ok(())
@@ -367,9 +390,9 @@ impl Registry {
     fn add(&mut self, client: &Arc<Client>, kind: SubscriptionKind, name: &[u8]) {
         let by_name = &mut self.by_name[kind as usize];
         let name = by_name.get_key_value(name).map_or_else(|| Name::from(name), |(known, _)| known.clone());
-        if by_name.entry(name.clone()).or_default().insert(client.id, client.clone()).is_some() {
-            return;
-        }
+        let subscribers = by_name.entry(name.clone()).or_default();
+        let Err(index) = subscribers.binary_search_by_key(&client.id, |other| other.id) else { return };
+        subscribers.insert(index, client.clone());
         self.note_change(kind, &name);
         self.bytes += name.len() + SUBSCRIPTION_BYTES;
         match kind {
@@ -399,8 +422,12 @@ impl Registry {
         }
         let by_name = &mut self.by_name[kind as usize];
         let subscribers = by_name.get_mut(name).expect("both maps list every subscription");
-        subscribers.remove(&client.id);
+        let index = subscribers.binary_search_by_key(&client.id, |other| other.id);
+        subscribers.remove(index.expect("both maps list every subscription"));
         if !subscribers.is_empty() {
+            if subscribers.len() < subscribers.capacity() / 4 {
+                subscribers.shrink_to_fit();
+            }
             return;
         }
         by_name.remove(name);
