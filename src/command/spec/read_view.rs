@@ -140,6 +140,11 @@ impl<'a> Db<'a> {
         if entry.is_string() { Ok(Some(entry)) } else { Err(WireError::WrongType) }
     }
 
+    /// Whether the function has met a cold string, so that its answer will be thrown away.
+    pub(crate) fn needs_fetch(&self) -> bool {
+        self.needs_fetch
+    }
+
     /// § A cold string seems to be missing. The function's answer is then thrown away, and it runs again later.
     #[inline]
     pub(crate) fn if_hot(&mut self, entry: Entry<'a>) -> Option<Entry<'a>> {

@@ -51,7 +51,12 @@ fn mget(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireEr
     reply.array(keys.len());
     for key in keys {
         // A key of another type is null here, not an error.
-        reply_value(db.string(key).unwrap_or(None).as_ref(), reply);
+        let value = db.string(key).unwrap_or(None);
+        // The other keys are still looked up, because only the first run counts hits and marks keys as used.
+        if db.needs_fetch() {
+            continue;
+        }
+        reply_value(value.as_ref(), reply);
         if reply.len() - copied_before > COPIED_BYTES_MAX {
             return Err(WireError::TooManySmallValues);
         }
