@@ -122,9 +122,10 @@ impl ApplyRoom {
         left >= guessed_bytes
     }
 
-    /// With less room than this, a replica frees what it can. A sweep keeps leaving gaps, so that begins sooner.
+    /// With less room than this, a replica frees what it can. A sweep keeps leaving gaps, so that begins sooner:
+    /// the leader's next window of entries must still fit outside the reserve.
     fn margin_bytes(&self, reserve_bytes: u64) -> u64 {
-        if self.sweep.get().is_some() { reserve_bytes } else { reserve_bytes / 2 }
+        if self.sweep.get().is_some() { reserve_bytes / 4 * 5 } else { reserve_bytes / 2 }
     }
 
     fn room_bytes(&self, balance: &Balance) -> i64 {
@@ -318,16 +319,18 @@ impl GroupState {
             thread.give_way().await;
         }
         thread.return_pages().await?;
-        let Balance { gap_bytes, working_bytes, .. } = room.ledger.measure();
+        let Balance { gap_bytes, working_bytes, reserve_bytes, .. } = room.ledger.measure();
         if gap_bytes.min(room.turnover_bytes.load(Relaxed)) < working_bytes / 4 {
             return Ok(());
         }
         room.turnover_bytes.store(0, Relaxed);
+        // Beside a sweep such passes are routine, so the pages that they empty must not fill the reserve.
+        let room_bytes_min = room.sweep.get().map_or(0, |_| signed(room.margin_bytes(reserve_bytes)));
         let (mut cursor, mut relocation) = Default::default();
         while !keyspace.index_backlog().holds_up_defragmentation()
             && (0..STEPS_AT_ONCE).all(|_| keyspace.defragment(&mut cursor, &mut relocation))
         {
-            if room.ledger.measure().last_room_bytes() < 0 {
+            if room.ledger.measure().last_room_bytes() < room_bytes_min {
                 platform::release_free_memory();
             }
             thread.give_way().await;
