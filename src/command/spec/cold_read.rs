@@ -62,6 +62,11 @@ impl ColdRead {
         }
     }
 
+    /// Copies up to `hot_bytes`, so that the keyspace's strings can move or be freed. This may take long.
+    pub fn gather_hot_strings(&mut self) {
+        self.bucket.gather_strings();
+    }
+
     /// Whether [`Self::answer`] is short enough for a worker, and needs no meter.
     pub fn is_brief(&self) -> bool {
         self.missing.is_empty() && self.words.args().len() <= 64

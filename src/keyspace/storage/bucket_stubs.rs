@@ -1,5 +1,8 @@
 //! A bucket's part in spilling: it counts its stubs, and exchanges a record for another form of the same string.
 
+use bytes::BytesMut;
+
+use crate::keyspace::cold::SPILLED_BYTES_MIN;
 use crate::keyspace::storage::bucket::{Bucket, RecordIndex};
 use crate::keyspace::storage::record::Record;
 use crate::keyspace::storage::table::SubTable;
@@ -12,6 +15,24 @@ impl Bucket {
         let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
         self.size.subtract(&std::mem::replace(&mut table.records_to_relocate()[index.record], new));
         self.count_cold(index, u64::wrapping_add);
+    }
+
+    /// For a detached bucket: copies the strings that could spill into one allocation, and lets go of the keyspace's.
+    /// Separate copies would land in the gaps of the same pages.
+    pub(crate) fn gather_strings(&mut self) {
+        let mut indices = Vec::new();
+        for (table, reference) in self.tables.iter().enumerate() {
+            indices.extend((0..reference.table.records().len()).map(|record| RecordIndex { table, record }));
+        }
+        indices.retain(|index| self.record(*index).can_spill(SPILLED_BYTES_MIN));
+        let mut buffer = BytesMut::zeroed(indices.iter().map(|index| self.record(*index).value_len()).sum());
+        for index in indices {
+            let record = self.record(index);
+            let mut copy = buffer.split_to(record.value_len());
+            record.value().read_at(0, &mut copy);
+            let gathered = record.sharing(copy.freeze());
+            self.replace_form(index, gathered);
+        }
     }
 
     /// Adds the record to the bucket's cold size, or subtracts it. Hot path.

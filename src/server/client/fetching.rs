@@ -2,12 +2,14 @@
 
 use crate::command::{Job, WireError};
 use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
-use crate::ledger::Grant;
-use crate::raft::pause;
+use crate::ledger::{ASKED_BYTES_MIN, Grant};
+use crate::raft::{blocking, pause};
 use crate::server::client::session::Session;
 
 /// More strings take a worker too long to set up, so their job fetches them on its own thread.
 const PLACE_COUNT_MAX: usize = 2048;
+/// A read takes up to this many times the length of its strings: for their records, and for its growing reply.
+const PEAK_FACTOR: usize = 3;
 
 /// Fetches together what the first of these jobs need, up to about one batch. A job without memory gets an error.
 ///
@@ -23,6 +25,12 @@ pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) -> O
         }
         fits
     });
+    // Only the first job can be larger than a batch.
+    if bytes > FETCHED_BYTES_AT_ONCE
+        && let Some(job) = jobs.first_mut()
+    {
+        unpin_pages(job, session).await;
+    }
     let Some(mut grant) = session.client.account.admit_fetch(bytes).await else {
         jobs.into_iter().for_each(|job| *job = Job::new(|reply| WireError::NoMemoryLeft.reply(reply)));
         return None;
@@ -36,4 +44,29 @@ pub(crate) async fn fetch_ahead(mut jobs: Vec<&mut Job>, session: &Session) -> O
     }
     grant.record(0);
     Some(grant)
+}
+
+/// § A read that will wait for memory first copies its hot strings. Its clones are scattered over the allocator's pages
+/// and cannot move, so spilling all their neighbours would free nothing.
+async fn unpin_pages(job: &mut Job, session: &Session) {
+    let Some(read) = job.cold_read().filter(|read| read.hot_bytes as u64 >= ASKED_BYTES_MIN) else { return };
+    let room = &session.client.account.budget().room;
+    let mut grant = room.new_grant();
+    // The records of the copies take memory too.
+    let copied_bytes = read.hot_bytes as u64 / 4 * 5;
+    if PEAK_FACTOR * (read.bytes + read.hot_bytes) <= room.spare_bytes() || !grant.try_resize_for_freeing(copied_bytes)
+    {
+        return;
+    }
+    let mut taken = std::mem::replace(job, Job::new(|reply| WireError::NoMemoryLeft.reply(reply)));
+    let gather = move || {
+        if let Some(read) = taken.cold_read() {
+            read.gather_hot_strings();
+        }
+        drop(grant);
+        taken
+    };
+    if let Ok(gathered) = blocking(gather).await {
+        *job = gathered;
+    }
 }

@@ -97,7 +97,7 @@ impl Room {
         signed(bytes as u64) > balance.last_room_bytes().min(signed(balance.block_bytes))
     }
 
-    pub(super) fn new_grant(&self) -> Grant {
+    pub fn new_grant(&self) -> Grant {
         Grant::new(&self.ledger, Part::Clients)
     }
 
