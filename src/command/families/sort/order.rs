@@ -59,8 +59,7 @@ impl Unsorted {
     pub fn scratch_bytes(&self) -> usize {
         let Some(order) = self.order else { return 0 };
         let (len, kept) = (self.elements.len(), order.kept(self.elements.len()).len());
-        // Only the list of scores grows by doubling.
-        let item_bytes = if order.is_alpha { size_of::<[&[u8]; 2]>() } else { 3 * size_of::<(f64, &[u8])>() };
+        let item_bytes = if order.is_alpha { size_of::<[&[u8]; 2]>() } else { size_of::<(f64, &[u8])>() };
         len * item_bytes + Texts::peak_bytes(kept, kept * self.elements.byte_count().div_ceil(len.max(1)))
     }
 
@@ -68,18 +67,19 @@ impl Unsorted {
         let Some(order) = self.order else { return Ok(self.elements) };
         let weights = self.weights.as_ref().unwrap_or(&self.elements);
         let weighted = (0..weights.len()).map(|index| weights.get(index)).zip(self.elements.iter());
-        let mut sorted = Texts::default();
         if order.is_alpha {
             // A missing weight comes before any text.
             let mut items: Vec<_> = weighted.collect();
-            order.arrange(&mut items, Ord::cmp).iter().for_each(|(_, element)| sorted.push([*element]));
+            let arranged = order.arrange(&mut items, Ord::cmp);
+            Ok(Texts::copy_of(arranged.iter().map(|(_, element)| *element)))
         } else {
-            let scored = weighted.map(|(weight, element)| Some((weight.map_or(Some(0.0), score_of)?, element)));
-            let mut items = scored.collect::<Option<Vec<_>>>().ok_or(SortError::NotADouble)?;
+            let mut items: Vec<(f64, &[u8])> = Vec::with_capacity(weights.len());
+            for (weight, element) in weighted {
+                items.push((weight.map_or(Some(0.0), score_of).ok_or(SortError::NotADouble)?, element));
+            }
             let arranged = order.arrange(&mut items, |a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1)));
-            arranged.iter().for_each(|(_, element)| sorted.push([*element]));
+            Ok(Texts::copy_of(arranged.iter().map(|(_, element)| *element)))
         }
-        Ok(sorted)
     }
 }
 

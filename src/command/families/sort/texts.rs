@@ -17,6 +17,17 @@ pub struct Texts {
 }
 
 impl Texts {
+    /// Allocates each buffer once.
+    pub(super) fn copy_of<'a>(texts: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
+        let mut copy = Self {
+            bytes: Vec::with_capacity(texts.clone().map(<[u8]>::len).sum()),
+            ends: Vec::with_capacity(texts.len()),
+            is_present: Vec::with_capacity(texts.len()),
+        };
+        texts.for_each(|text| copy.push([text]));
+        copy
+    }
+
     pub fn len(&self) -> usize {
         self.ends.len()
     }
