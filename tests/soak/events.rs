@@ -169,7 +169,11 @@ fn build_an_index(site: &mut Site, node: usize, random: &mut Random) {
     store(site, keys.iter().map(|key| encode(&["HSET", key, "text", &text()])).collect());
     let create = format!("FT.CREATE texts {}", SCHEMA.replace("doc:", "text:"));
     print_outcome(&site.cluster.nodes[node], &create.split(' ').collect::<Vec<_>>());
-    site.wait("the index is built or given up", |site| !say(site.proxy(), "FT.INFO texts").contains(" indexing 1"));
+    site.wait("the index is built or given up", |site| {
+        let info = say(site.proxy(), "FT.INFO texts");
+        // A cache must evict for the index, but a full store cannot.
+        !info.contains(" indexing 1") || (site.load.policy == Policy::NoEviction && info.contains(" suspended 1"))
+    });
     print_outcome(&site.cluster.nodes[node], &["FT.AGGREGATE", "texts", "*", "LOAD", "*"]);
     print_outcome(&site.cluster.nodes[node], &["FT.DROPINDEX", "texts"]);
     store(site, keys.iter().map(|key| encode(&["DEL", key])).collect());
