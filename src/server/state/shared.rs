@@ -142,6 +142,7 @@ impl Shared {
         let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
         let ledger = replication.replicas.ledger().clone();
+        let slowlog = SlowLog::new(ledger.limit_bytes());
         let clients = Clients::new(ids, Budget::new(parameters.clone(), ledger.clone()));
         Self {
             replication,
@@ -165,7 +166,7 @@ impl Shared {
             acl_log: AclLog::default(),
             stats: Stats::default(),
             rates: Rates::default(),
-            slowlog: SlowLog::default(),
+            slowlog,
             latency: Latency::default(),
             hot_keys: HotKeys::default(),
             scanning_sizes: Arc::new(Semaphore::new(1)),

@@ -1,7 +1,7 @@
 //! The slow log: the last commands that took long, newest first (SLOWLOG GET).
 //!
 //! The time counted is what this node spent on the command, not what its group took to commit it: as in Redis, waiting
-//! is not work. Arguments are cut as Redis cuts them, so the log's memory is bounded.
+//! is not work. Arguments are cut as Redis cuts them.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -26,8 +26,9 @@ const SECRETS: [&[u8]; 9] = [
     b"tls-key-file-pass",
     b"tls-client-key-file-pass",
 ];
-/// Entries kept whatever the configuration says.
-const ENTRY_COUNT_MAX: usize = 100_000;
+/// § The most memory of the log, whatever `slowlog-max-len` says, and the same as a part of the node's limit.
+const BYTES_MAX: u64 = 32 << 20;
+const LIMIT_PART: u64 = 64;
 
 #[derive(Debug, Clone)]
 pub struct SlowEntry {
@@ -39,13 +40,15 @@ pub struct SlowEntry {
     pub name: Box<[u8]>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SlowLog(Mutex<Ring>);
 
 #[derive(Debug, Default)]
 struct Ring {
     entries: VecDeque<SlowEntry>,
     next_id: u64,
+    bytes: usize,
+    bytes_max: usize,
 }
 
 /// One command that was slow.
@@ -57,7 +60,19 @@ pub struct SlowCommand<'a> {
     pub name: Box<[u8]>,
 }
 
+impl SlowEntry {
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.name.len()
+            + self.args.iter().map(|word| size_of::<Box<[u8]>>() + word.len()).sum::<usize>()
+    }
+}
+
 impl SlowLog {
+    pub fn new(limit_bytes: u64) -> Self {
+        Self(Mutex::new(Ring { bytes_max: BYTES_MAX.min(limit_bytes / LIMIT_PART) as usize, ..Ring::default() }))
+    }
+
     pub fn push(&self, command: SlowCommand<'_>, entry_count_max: usize) {
         let mut ring = self.0.lock();
         let id = ring.next_id;
@@ -70,7 +85,10 @@ impl SlowLog {
             addr: command.addr,
             name: command.name,
         });
-        ring.entries.truncate(entry_count_max.min(ENTRY_COUNT_MAX));
+        ring.bytes += ring.entries[0].bytes();
+        while ring.entries.len() > entry_count_max || ring.bytes > ring.bytes_max {
+            ring.bytes -= ring.entries.pop_back().expect("an empty log is within both limits").bytes();
+        }
     }
 
     /// The newest `count`.
@@ -87,7 +105,8 @@ impl SlowLog {
     }
 
     pub fn reset(&self) {
-        self.0.lock().entries.clear();
+        let mut ring = self.0.lock();
+        (ring.entries, ring.bytes) = (VecDeque::new(), 0);
     }
 }
 
@@ -137,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_newest_entries_are_kept_and_ids_go_on() {
-        let log = SlowLog::default();
+        let log = SlowLog::new(u64::MAX);
         for _ in 0..3 {
             push(&log, &[b"GET", b"k"], 2);
         }
@@ -148,7 +167,7 @@ mod tests {
 
     #[test]
     fn long_commands_are_cut_as_redis_cuts_them() {
-        let log = SlowLog::default();
+        let log = SlowLog::new(u64::MAX);
         let words = vec![&b"x"[..]; 40];
         push(&log, &words, 8);
         let entry = &log.newest(1)[0];
@@ -160,7 +179,7 @@ mod tests {
 
     #[test]
     fn passwords_are_not_kept() {
-        let log = SlowLog::default();
+        let log = SlowLog::new(u64::MAX);
         let hidden: [(&[&[u8]], usize); 7] = [
             (&[b"AUTH", b"secret"], 1),
             (&[b"auth", b"default", b"secret"], 2),

@@ -70,3 +70,16 @@ fn a_reply_of_integers_is_refused_if_it_has_no_room() {
     assert_eq!(call(client, &["LPOS", "list", "1", "RANK", "-2", "COUNT", "2"]), "4999998 4999997");
     check_within_limit(node);
 }
+
+#[test]
+fn a_long_slow_log_fits_a_full_node() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    let (client, key) = (&mut connect(node), "k".repeat(128));
+    assert_eq!(call(client, &["CONFIG", "SET", "slowlog-max-len", "100000", "slowlog-log-slower-than", "0"]), "OK");
+    let words = [&["PUBSUB", "NUMSUB"][..], &[&key[..]; 30]].concat();
+    (0..1000).for_each(|_| drop(call(client, &words)));
+    assert!((128..1000).contains(&call(client, &["SLOWLOG", "LEN"]).parse::<usize>().unwrap()));
+    check_within_limit(node);
+}
