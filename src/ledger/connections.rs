@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::ledger::books::{Balance, Ledger};
 
 /// What a small request adds to its connection while it runs or blocks.
-const BUSY_BYTES: u64 = 8 << 10;
+pub(crate) const CONNECTION_BYTES: u64 = 8 << 10;
 /// This part of the working room is for busy connections. Further ones lower the capacity.
 const WORKING_PART: u64 = 4;
 /// How long new connections wait for a cache to make room, counted from the first of them.
@@ -54,7 +54,7 @@ impl Ledger {
     /// pass, and so count only when the node is far into its reserve.
     fn has_room_for_connection(&self) -> bool {
         let (busy_bytes, part_bytes) =
-            (self.connection_count.load(Relaxed) * BUSY_BYTES, self.working_bytes() / WORKING_PART);
+            (self.connection_count.load(Relaxed) * CONNECTION_BYTES, self.working_bytes() / WORKING_PART);
         if busy_bytes <= part_bytes / 2 {
             return true;
         }
@@ -66,5 +66,5 @@ impl Ledger {
 
 /// What `count` connections take from the capacity.
 pub(super) fn kept_free_bytes(count: u64, working_bytes: u64) -> u64 {
-    (count * BUSY_BYTES).saturating_sub(working_bytes / WORKING_PART)
+    (count * CONNECTION_BYTES).saturating_sub(working_bytes / WORKING_PART)
 }

@@ -24,6 +24,6 @@ mod transfers;
 
 pub(crate) use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
 pub(crate) use capacity::Spilled;
-pub(crate) use connections::CountedConnection;
+pub(crate) use connections::{CONNECTION_BYTES, CountedConnection};
 pub(crate) use grant::{Grant, Part};
 pub(crate) use transfers::{Patience, STALL_POLL, TransferGrant};

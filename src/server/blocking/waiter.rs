@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::cluster::{GroupId, NodeId};
-use crate::command::{WireError, is_listed_closely, listed_bytes};
+use crate::command::{WireError, is_listed_closely, keys_of, listed_bytes};
 use crate::group::{BlockingRequest, ChunkOutcome, Group, Waiting};
 use crate::ledger::ASKED_BYTES_MIN;
 use crate::protocol::{OwnedArgs, Reply, Requests};
@@ -14,8 +14,11 @@ use crate::server::client::{Output, Session, compute_reply};
 use crate::server::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
-use crate::server::state::{Departure, Shared};
+use crate::server::state::{Departure, Registration, Shared};
 use crate::slot::KeySlot;
+
+/// What the queues of a key take if nobody else awaits it.
+const AWAITED_KEY_BYTES: usize = 2200;
 
 /// A command whose first attempt has found nothing.
 #[derive(Debug)]
@@ -75,6 +78,9 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
+        let (count, name_bytes) = (keys_of(target.row, &request.args.args()).count(), request.args.args().span());
+        let keys = Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, ..Registration::default() };
+        let _for_queues = shared.clients.budget.admit_registration(keys).await.map_err(refused)?;
         let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
         let _grant = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {
             let grant = Box::pin(shared.clients.budget.grant_listed(bytes)).await;

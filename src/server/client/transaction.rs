@@ -13,12 +13,14 @@ use crate::protocol::Args;
 use crate::raft::ChannelSender;
 use crate::server::client::KeyMix;
 use crate::server::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
-use crate::server::state::Client;
+use crate::server::state::{Client, Registration};
 use crate::slot::{KeySlot, Spread};
 
 /// The most that a transaction may queue, and that a transaction or script may write.
 pub const TRANSACTION_BYTES_MAX: usize = 256 << 20;
 const WATCHED_BYTES_MAX: usize = 64 << 20;
+/// What a watched key takes beside its name, here and in its group.
+const WATCHED_KEY_BYTES: usize = 320;
 
 /// An open transaction.
 #[derive(Debug)]
@@ -133,6 +135,12 @@ impl Drop for Transaction {
 }
 
 impl Watched {
+    pub(crate) fn registration(&self, keys: &Args<'_>) -> Registration {
+        let (count, held_count) = (keys.len(), self.keys.len());
+        let table_bytes = if held_count + count > self.keys.capacity() { held_count * OVERHEAD_BYTES } else { 0 };
+        Registration { count, name_bytes: keys.span(), entry_bytes: WATCHED_KEY_BYTES, held_count, table_bytes }
+    }
+
     /// Those of the keys that are not watched yet. An error if they are too many.
     pub fn new_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> Result<Vec<Bytes>, WireError> {
         let count_max = keys.size_hint().0.min(WATCHED_BYTES_MAX / OVERHEAD_BYTES);

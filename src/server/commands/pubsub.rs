@@ -7,7 +7,7 @@ use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::{Session, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
 use crate::server::pubsub;
-use crate::server::state::{Confirm, Shared, Signal};
+use crate::server::state::{Confirm, Registration, SUBSCRIPTION_BYTES, Shared, Signal};
 
 /// Whether a command is part of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<
 }
 
 pub async fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    if let Err(error) = answer(command, setting, args, context) {
+    if let Err(error) = answer(command, setting, args, context).await {
         error.reply(context.reply);
     } else if matches!(command, PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_)) {
         // § The confirmations leave after this, so a client that has read them is counted on all nodes.
@@ -67,7 +67,7 @@ pub fn refusal_to_listener(row: &'static Row, session: &Session) -> Option<Pubsu
     }
 }
 
-fn answer(
+async fn answer(
     command: PubsubCommand,
     setting: Setting,
     args: &Args<'_>,
@@ -80,6 +80,14 @@ fn answer(
             return Err(PubsubError::ShardSubscriptionInTransaction.into());
         }
         PubsubCommand::Subscribe(kind) => {
+            let registration = Registration {
+                count: args.len() - 1,
+                name_bytes: args.span(),
+                entry_bytes: SUBSCRIPTION_BYTES,
+                held_count: session.client.subscription_counts().iter().sum(),
+                table_bytes: 0,
+            };
+            let _grant = shared.clients.budget.admit_registration(registration).await?;
             shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;
             // § A change of the user's channels since the request was checked has not seen these subscriptions.
             session.refresh_permissions(shared);

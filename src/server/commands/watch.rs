@@ -34,23 +34,29 @@ pub async fn watch_here(group: &Group, keys: &[Bytes], session: &mut Session) ->
     true
 }
 
-async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> bool {
-    let Some(exchange) = Exchange::begin(node, Purpose::Read, shared, session).await else { return false };
+/// False if the node does not lead any more, or does not answer.
+async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> Result<bool, WireError> {
+    let Some(exchange) = Exchange::begin(node, Purpose::Read, shared, session).await else { return Ok(false) };
     let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
     let (words, subject) = (CallWriter::of([words.args()].into_iter()), Subject::KeySlot(KeySlot::of_key(&keys[0])));
-    let Some(exchange) = exchange.offer(Call::Watch, words, subject, shared, session).await else { return false };
-    let (_, Response::Replied { .. }) = exchange.complete([subject].into_iter(), shared, session).await else {
-        return false;
+    let Some(exchange) = exchange.offer(Call::Watch, words, subject, shared, session).await else { return Ok(false) };
+    let (refusal, Response::Replied { .. }) = exchange.complete([subject].into_iter(), shared, session).await else {
+        return Ok(false);
     };
+    if !refusal.is_empty() {
+        return Err(WireError::NoMemoryLeft);
+    }
     let remote = || RemoteWatch::new(sender.clone(), Call::Unwatch.alone());
     session.watched.get_or_insert_default().add_remote(&sender, remote, keys, session.database);
-    true
+    Ok(true)
 }
 
 async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Result<(), WireError> {
     let row = table::resolve(args)?;
     let key_slot = target_of(row, args, shared)?.key_slot;
-    let keys = session.watched.get_or_insert_default().new_keys(args.iter().skip(1), session.database)?;
+    let watched = session.watched.get_or_insert_default();
+    let _grant = shared.clients.budget.admit_registration(watched.registration(&args.behind(1))).await?;
+    let keys = watched.new_keys(args.iter().skip(1), session.database)?;
     if keys.is_empty() {
         return Ok(());
     }
@@ -58,7 +64,7 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
     loop {
         let is_watched = match retry.next_leader(key_slot, detour, args.span()).await? {
             Leader::Local(group) => watch_here(&group, &keys, session).await,
-            Leader::Remote(node) => watch_at(node, &keys, shared, session).await,
+            Leader::Remote(node) => watch_at(node, &keys, shared, session).await?,
         };
         if is_watched {
             session.client.watched_keys.add(&keys, session.database);

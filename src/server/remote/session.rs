@@ -336,7 +336,13 @@ impl RemoteSession<'_> {
     }
 
     /// The origin has checked the keys, and sends only those that are not watched yet.
+    /// § Release 0.4 takes a refusal for a watch. Its EXEC then fails, because it names one watch too many.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
+        let registration = self.session.watched.get_or_insert_default().registration(args);
+        let _grant = match self.shared.clients.budget.admit_registration(registration).await {
+            Ok(grant) => grant,
+            Err(error) => return self.refused(&error),
+        };
         let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
         match route_after_long_work(KeySlot::of_key(&keys[0]), self.shared).await {
             Route::Local(group) if commands::watch_here(&group, &keys, &mut self.session).await => {
@@ -346,16 +352,18 @@ impl RemoteSession<'_> {
         }
     }
 
+    fn refused(&mut self, error: &WireError) -> Responded {
+        error.reply(&mut self.reply);
+        let reply = self.reply.take();
+        self.replied(reply)
+    }
+
     async fn block(&mut self, args: &Args<'_>) -> Responded {
         let (shared, Session { database, protocol, .. }) = (self.shared, &self.session);
         let target = table::resolve(args).ok().filter(|row| row.has(Flag::Blocking));
         let target = match target.map(|row| target_of(row, args, shared)) {
             Some(Ok(target)) => target,
-            Some(Err(error)) => {
-                error.reply(&mut self.reply);
-                let reply = self.reply.take();
-                return self.replied(reply);
-            }
+            Some(Err(error)) => return self.refused(&error),
             None => return not_done(),
         };
         let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };

@@ -44,8 +44,8 @@ mod users;
 mod watched_keys;
 
 pub(crate) use budget::{
-    ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, LARGE_BYTES_MIN, Meter, Need, RequestGrant, SOCKET_BYTES,
-    Use,
+    ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, LARGE_BYTES_MIN, Meter, Need, Registration, RequestGrant,
+    SOCKET_BYTES, Use,
 };
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub(crate) use departures::Departure;
@@ -67,7 +67,7 @@ pub(crate) use searches::{Cursor, SearchFigures};
 pub(crate) use seen_messages::MessageId;
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
-pub use subscriptions::{Confirm, CountCursor, NAME_BYTES_MAX, SubscriptionFigures};
+pub use subscriptions::{Confirm, CountCursor, NAME_BYTES_MAX, SUBSCRIPTION_BYTES, SubscriptionFigures};
 pub(crate) use tickets::{FLOOR_AGE_MAX, IssuedTicket};
 pub use tracker::{Redirect, TrackingFigures, TrackingMode, TrackingOptions};
 pub(crate) use watched_keys::WatchedKeys;

@@ -19,6 +19,8 @@ mod memory_storage;
 #[cfg(target_os = "linux")]
 mod oversized;
 #[cfg(target_os = "linux")]
+mod registrations;
+#[cfg(target_os = "linux")]
 mod resident_size;
 #[cfg(target_os = "linux")]
 mod restarts;

@@ -10,11 +10,13 @@ use crate::command::{TrackingError, WireError, parse_integer};
 use crate::protocol::Args;
 use crate::server::client::SessionTracking;
 use crate::server::commands::context::CommandContext;
-use crate::server::state::{ClientFilter, Redirect, Shared, TrackingMode, TrackingOptions};
+use crate::server::state::{ClientFilter, Redirect, Registration, Shared, TrackingMode, TrackingOptions};
 
 /// The most prefixes of one client, and the longest prefix.
 const PREFIX_COUNT_MAX: usize = 1024;
 const PREFIX_BYTES_MAX: usize = 1024;
+/// What a prefix takes in the tracker, beside its bytes.
+const PREFIX_ENTRY_BYTES: usize = 320;
 
 /// The options of CLIENT TRACKING, as they were given.
 #[derive(Default)]
@@ -38,6 +40,9 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         session.stop_tracking(shared);
     } else if args[2].eq_ignore_ascii_case(b"on") {
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
+        let (count, name_bytes) = (options.prefixes.len(), options.prefixes.iter().map(Bytes::len).sum());
+        let prefixes = Registration { count, name_bytes, entry_bytes: PREFIX_ENTRY_BYTES, ..Registration::default() };
+        let _grant = shared.clients.budget.admit_registration(prefixes).await?;
         // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
         // the client drops all keys at that point.
         let _starting = shared.relay.start_tracker();

@@ -14,14 +14,13 @@ use parking_lot::Mutex;
 use crate::collections::CollectTree;
 use crate::command::WireError;
 use crate::config::{ConfigTable, EvictionPolicy};
-use crate::ledger::{CountedConnection, Grant, Ledger};
+use crate::ledger::{CONNECTION_BYTES, CountedConnection, Grant, Ledger};
 use crate::protocol::Replies;
 use crate::server::state::budget::room::{Room, Use};
 
 /// A smaller reply needs no room in the budget before it is built.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
-/// The ledger keeps this much free for each connection.
-const FETCHED_FREELY_BYTES_MAX: usize = 8 << 10;
+
 const TIGHT_PART_BYTES: usize = 16 << 10;
 /// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
 pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
@@ -176,7 +175,7 @@ impl Budget {
     }
 
     /// Waits for a grant. `None` if the node has no memory for it. Cancel-safe.
-    async fn grant(&self, bytes: usize, purpose: Use) -> Option<Grant> {
+    pub(super) async fn grant(&self, bytes: usize, purpose: Use) -> Option<Grant> {
         let mut grant = self.room.new_grant();
         self.room.resize(&mut grant, bytes as u64, self.allowed(purpose)).await.then_some(grant)
     }
@@ -344,7 +343,7 @@ impl Account {
     /// Like [`Self::admit`], for cold strings and their copies. § Unlike other small replies these take their memory
     /// while they wait, so very many of them can add up.
     pub(crate) async fn admit_fetch(&self, bytes: usize) -> Option<Grant> {
-        if (FETCHED_FREELY_BYTES_MAX..ADMITTED_BYTES_MIN).contains(&bytes) {
+        if (CONNECTION_BYTES as usize..ADMITTED_BYTES_MIN).contains(&bytes) {
             self.wait_for_room().await;
             self.add(Buffer::Replies, bytes);
         }

@@ -6,7 +6,7 @@
 //!
 //! `room` lowers the limit to what the node's ledger has free. Large requests (`requests`) and large replies also ask
 //! the ledger itself, from which no client is exempt. A `lane` orders waiting requests. `responses` bounds what is
-//! queued for other nodes.
+//! queued for other nodes. `registration` admits what outlasts its request.
 //!
 //! A client's unfinished request, queued transaction and watched keys count once they reach 128 KiB together. Replies
 //! that a leader holds for another node's client count on both nodes. A large stored value is copied only as the client
@@ -21,6 +21,7 @@ mod account;
 mod eviction;
 mod lane;
 mod meter;
+mod registration;
 mod requests;
 mod responses;
 mod room;
@@ -28,5 +29,6 @@ mod room;
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
+pub(crate) use registration::Registration;
 pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestGrant};
 pub(crate) use room::Use;

@@ -1,27 +1,63 @@
 //! How many subscribers each channel and pattern has on one other node. Hot path.
+//!
+//! § The other node may have more memory than this one. Names without room here are left out of the counts until there
+//! is room again. Their subscribers still get what is published.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::command::{ChannelKind, SubscriptionKind, glob_matches};
+use crate::ledger::{Ledger, signed};
 use crate::server::state::subscriptions::{MATCH_STEPS_MAX, Name};
 use crate::task;
 
 /// More names than this are freed on another thread.
 const FREED_IN_PLACE_NAMES_MAX: usize = 10_000;
+/// What a name takes beside its bytes.
+const ENTRY_BYTES: usize = 64;
+/// Counts of up to this part of the working room are always whole.
+const ASSURED_PART: u64 = 64;
+/// The least time before partial counts are asked for again.
+const RENEWAL_WAIT: Duration = Duration::from_secs(2);
 
-/// Bounded by the other node's own limits on subscriptions.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// By [`SubscriptionKind`].
     by_name: [BTreeMap<Name, u32>; 3],
     /// The lengths of the patterns, each plus one.
     pattern_bytes: usize,
+    bytes: usize,
+    /// Since when new names are left out.
+    partial_since: Option<Instant>,
 }
 
 impl Counts {
+    /// Call this before an update that has counts.
+    pub(super) fn check_room(&mut self, ledger: &Ledger) {
+        if self.partial_since.is_none() && self.bytes as u64 > ledger.working_bytes() / ASSURED_PART {
+            let balance = ledger.measure();
+            if balance.last_room_bytes() < signed(balance.reserve_bytes / 4) {
+                tracing::warn!("no memory for a peer's further subscriptions: PUBLISH and PUBSUB will count too few");
+                self.partial_since = Some(Instant::now());
+            }
+        }
+    }
+
+    /// Whether names were left out, for which there may be room now.
+    pub(super) fn needs_renewal(&self, ledger: &Ledger) -> bool {
+        self.partial_since.is_some_and(|since| since.elapsed() >= RENEWAL_WAIT && !ledger.balance().is_low())
+    }
+
     pub fn set(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {
         let names = &mut self.by_name[kind as usize];
+        if self.partial_since.is_some() && !names.contains_key(name) {
+            return;
+        }
         let old = if count == 0 { names.remove(name) } else { names.insert(name.into(), count) };
+        self.bytes += usize::from(count > 0) * (name.len() + ENTRY_BYTES);
+        self.bytes -= usize::from(old.is_some()) * (name.len() + ENTRY_BYTES);
         if kind == SubscriptionKind::Pattern {
             self.pattern_bytes += usize::from(count > 0) * (name.len() + 1);
             self.pattern_bytes -= usize::from(old.is_some()) * (name.len() + 1);
@@ -29,7 +65,7 @@ impl Counts {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_name.iter().all(BTreeMap::is_empty)
+        self.partial_since.is_none() && self.by_name.iter().all(BTreeMap::is_empty)
     }
 
     pub fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Name> {
@@ -47,7 +83,7 @@ impl Counts {
 
     /// Like [`Self::receiver_count`] for a plain channel, but leaves the matching of patterns to the other node.
     pub fn may_receive(&self, channel: &[u8]) -> bool {
-        self.pattern_bytes > 0 || self.subscriber_count(ChannelKind::Plain, channel) > 0
+        self.pattern_bytes > 0 || self.partial_since.is_some() || self.subscriber_count(ChannelKind::Plain, channel) > 0
     }
 
     /// 0 if the patterns take too long to match, because the other node then drops the message.

@@ -152,7 +152,10 @@ impl RemoteListeners {
     /// Puts an origin's update in force, and answers it.
     pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, shared: &Shared) {
         let mut feeds = self.feeds.write();
-        let follows = |feed: &Feed| feed.id == header.feed && feed.update_count + 1 == header.number;
+        let ledger = self.replication.replicas.ledger();
+        let follows = |feed: &Feed| {
+            feed.id == header.feed && feed.update_count + 1 == header.number && !feed.counts.needs_renewal(ledger)
+        };
         if !feeds.get(&from).is_some_and(follows) {
             feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(shared));
             if header.number != 1 {
@@ -164,6 +167,9 @@ impl RemoteListeners {
         let feed = feeds.entry(from).or_insert_with(|| Feed::new(from, header.feed));
         let (was_tracking, mut answers) = (feed.interests.tracking, Vec::new());
         (feed.update_count, feed.updated_at, feed.is_silent) = (header.number, Instant::now(), false);
+        if items.iter().any(|item| matches!(item, FeedItem::Count { count: 1.., .. })) {
+            feed.counts.check_room(ledger);
+        }
         items.into_iter().filter_map(|item| feed.apply(item, shared)).for_each(|item| item.append_to(&mut answers));
         let starts_tracking = feed.interests.tracking && !was_tracking;
         self.sum_up(&feeds);

@@ -1,0 +1,72 @@
+//! Awaited and watched keys, subscriptions and tracked prefixes on a full node.
+
+use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
+use crate::harness::cgroup::check_within_limit;
+use crate::harness::proxies::start_proxy;
+use crate::harness::requests::{commands, receive, say};
+use crate::harness::{Connection, eventually};
+
+fn names(count: usize, before: &str, bytes: usize) -> String {
+    (0..count).map(|number| format!(" {before}{number:0bytes$}")).collect()
+}
+
+/// Subscribes to a megabyte of names. False if they are refused.
+fn subscribe(client: &mut Connection, round: usize) -> bool {
+    say(client, &format!("SUBSCRIBE{}", names(100, &format!("{round}:"), 10_000))) != NO_MEMORY
+        && (1..100).all(|_| receive(client).starts_with("subscribe"))
+}
+
+#[test]
+fn a_full_store_refuses_to_await_or_watch_more_keys_than_fit() {
+    let mut cluster = start(128, "noeviction");
+    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
+    fill(node);
+    for client in &mut [connect(node), connect(&proxy)] {
+        assert_eq!(say(client, &format!("BLPOP{} 0.01", names(30_000, "", 1))), NO_MEMORY);
+        assert_eq!(say(client, &format!("WATCH{}", names(150_000, "", 1))), NO_MEMORY);
+        assert_eq!(say(client, &format!("BLPOP{} 0.01", names(50, "", 1))), "(nil)");
+        assert_eq!(say(client, "WATCH k"), "OK");
+        client.send_raw(&commands("MULTI;EXISTS k;EXEC")).unwrap();
+        assert_eq!([(); 3].map(|()| receive(client)), ["OK", "QUEUED", "0"]);
+    }
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_store_refuses_further_subscriptions_and_prefixes_and_serves_its_workers() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let [subscriber, worker] = &mut [connect(node), connect(node)];
+    assert_eq!(say(worker, "RPUSH 49 job"), "1");
+    fill(node);
+    assert!(!(0..100).all(|round| subscribe(subscriber, round)));
+    let track = format!("CLIENT TRACKING ON BCAST{}", names(1000, "PREFIX ", 1000));
+    assert!([(); 20].map(|()| connect(node)).iter_mut().any(|tracker| say(tracker, &track) == NO_MEMORY));
+    assert_eq!(say(worker, &format!("BLPOP{} 0", names(50, "", 1))), "49 job");
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_cache_evicts_for_a_wide_wait() {
+    let mut cluster = start(128, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    assert_eq!(say(&mut connect(node), &format!("BLPOP{} 0.01", names(20_000, "", 1))), "(nil)");
+    assert!(info(node, "evicted_keys") > 0);
+    check_within_limit(node);
+}
+
+#[test]
+fn a_full_store_reaches_more_subscribers_of_a_proxy_than_it_can_count() {
+    let mut cluster = start(128, "noeviction");
+    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
+    fill(node);
+    let [subscriber, publisher] = &mut [connect(&proxy), connect(node)];
+    assert!((0..55).all(|round| subscribe(subscriber, round)));
+    assert_eq!(say(subscriber, "SUBSCRIBE last"), "subscribe last 5501");
+    call(publisher, &["PUBLISH", "last", "hello"]);
+    assert_eq!(receive(subscriber), "message last hello");
+    assert_eq!(say(publisher, "FLUSHALL"), "OK");
+    eventually(WAIT, || node.log(), || say(publisher, "PUBSUB NUMSUB last") == "last 1");
+    check_within_limit(node);
+}
