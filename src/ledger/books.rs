@@ -17,6 +17,10 @@ pub(crate) const ASKED_BYTES_MIN: u64 = 64 << 10;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the gaps and buffers of a transfer may outlast it, and the pages of data that is flushed.
 const AFTERMATH: Duration = Duration::from_secs(2);
+/// Writers are stuck when less than this part of the working room has been free for so long. A transfer that keeps them
+/// waiting is abandoned sooner.
+const STUCK_PART: u64 = 8;
+const STUCK_MIN: Duration = Duration::from_secs(1);
 /// The loss of this part of the data counts as a flush, if it exceeds the working room.
 const FLUSHED_PART: u64 = 4;
 /// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
@@ -86,6 +90,7 @@ struct Books {
     connection_count: u64,
     lasting: Lasting,
     aftermath_began: Option<Instant>,
+    stuck_since: Option<Instant>,
     /// The data's largest size since the last flush.
     data_bytes_max: u64,
 }
@@ -159,6 +164,13 @@ impl Ledger {
             books.measure();
             let Balance { overhead_bytes, limit_bytes, .. } = books.balance();
             books.lasting.note_pass(overhead_bytes, freed_bytes, limit_bytes);
+        } else if books.part_bytes[Part::Transfers as usize] < self.working_bytes() / STUCK_PART
+            && books.stuck_since.is_some_and(|since| since.elapsed() >= STUCK_MIN)
+        {
+            // § Moves and copies that lack memory begin again and again, and must not keep writers waiting for as long.
+            // The capacity falls by one step, so that a cache evicts and a store answers.
+            let Balance { overhead_bytes, limit_bytes, .. } = books.balance();
+            books.lasting.note_pass(overhead_bytes, u64::MAX, limit_bytes);
         }
     }
 
@@ -267,7 +279,8 @@ impl Books {
         let bytes_max = self.hollow_bytes.saturating_add(std::mem::take(&mut self.grown_bytes));
         self.hollow_bytes =
             self.data_bytes.saturating_sub(solid_bytes).clamp(self.hollow_bytes, bytes_max).min(self.data_bytes);
-        let overhead_bytes = self.balance().overhead_bytes;
+        let Balance { overhead_bytes, free_bytes, working_bytes, .. } = self.balance();
+        self.stuck_since = (free_bytes < signed(working_bytes / STUCK_PART)).then(|| self.stuck_since.unwrap_or(now));
         self.lasting.note_overhead(overhead_bytes, self.limit_bytes, elapsed);
     }
 
@@ -362,6 +375,22 @@ mod tests {
         tokio::time::advance(AFTERMATH).await;
         ledger.note_pass(0);
         assert!(ledger.measure().capacity_bytes < 100 * MB);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gaps_that_stop_the_writers_lower_the_capacity_unless_a_transfer_holds_much() {
+        let ledger = nearly_full();
+        ledger.books.lock().charge_bytes = Some(992 * MB);
+        let (before, mut transfer) = (ledger.measure().capacity_bytes, Grant::new(&ledger, Part::Transfers));
+        let mut after_pass = |bytes| {
+            transfer.record(bytes);
+            ledger.note_pass(0);
+            ledger.measure().capacity_bytes
+        };
+        assert_eq!(after_pass(MB), before);
+        tokio::time::advance(STUCK_MIN).await;
+        assert_eq!(after_pass(30 * MB), before);
+        assert_eq!(after_pass(MB), before - 11 * MB);
     }
 
     #[test]
