@@ -12,6 +12,7 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import control_plane
@@ -19,6 +20,7 @@ import features
 import images
 import isolation
 import manual
+import memory
 import platforms
 import restarts
 from installation import Cluster
@@ -31,6 +33,8 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     "manual-manifests": manual.check_manifests,
     "features": features.check_all_features,
     "cache": features.check_growing_cache,
+    "full-on-disk": partial(memory.check_full_cache, "disk"),
+    "full-in-memory": partial(memory.check_full_cache, "memory"),
     "assigned-user": platforms.check_assigned_user,
     "authorities": platforms.check_authorities,
     "ipv6": platforms.check_ipv6,
