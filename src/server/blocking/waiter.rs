@@ -79,7 +79,13 @@ impl<'g> Waiter<'g> {
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
         let (count, name_bytes) = (keys_of(target.row, &request.args.args()).count(), request.args.args().span());
-        let keys = Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, ..Registration::default() };
+        let keys = Registration {
+            count,
+            name_bytes,
+            entry_bytes: AWAITED_KEY_BYTES,
+            is_wait: true,
+            ..Registration::default()
+        };
         let _for_queues = shared.clients.budget.admit_registration(keys).await.map_err(refused)?;
         let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
         let _grant = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {

@@ -50,6 +50,8 @@ pub struct Watched {
     /// The key slot of the first key, and whether others differ from it.
     pub key_slot: Option<KeySlot>,
     pub has_several_slots: bool,
+    /// § A WATCH was refused for its size. The client may have sent on without looking, so EXEC runs nothing.
+    pub(crate) is_incomplete: bool,
     /// Empty without `--spread`.
     pub(crate) mix: KeyMix,
     keys: HashSet<(u8, Bytes)>,
@@ -138,7 +140,14 @@ impl Watched {
     pub(crate) fn registration(&self, keys: &Args<'_>) -> Registration {
         let (count, held_count) = (keys.len(), self.keys.len());
         let table_bytes = if held_count + count > self.keys.capacity() { held_count * OVERHEAD_BYTES } else { 0 };
-        Registration { count, name_bytes: keys.span(), entry_bytes: WATCHED_KEY_BYTES, held_count, table_bytes }
+        Registration {
+            count,
+            name_bytes: keys.span(),
+            entry_bytes: WATCHED_KEY_BYTES,
+            held_count,
+            table_bytes,
+            is_wait: false,
+        }
     }
 
     /// Those of the keys that are not watched yet. An error if they are too many.

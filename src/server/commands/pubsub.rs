@@ -85,7 +85,7 @@ async fn answer(
                 name_bytes: args.span(),
                 entry_bytes: SUBSCRIPTION_BYTES,
                 held_count: session.client.subscription_counts().iter().sum(),
-                table_bytes: 0,
+                ..Registration::default()
             };
             let _grant = shared.clients.budget.admit_registration(registration).await?;
             shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;

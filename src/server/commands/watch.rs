@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::cluster::NodeId;
-use crate::command::{WireError, table};
+use crate::command::{TransactionError, WireError, table};
 use crate::group::Group;
 use crate::protocol::{Args, OwnedArgs};
 use crate::server::client::{RemoteWatch, Session};
@@ -17,7 +17,12 @@ use crate::slot::KeySlot;
 pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match register(args, context.shared, context.session).await {
         Ok(()) => context.reply.ok(),
-        Err(error) => error.reply(context.reply),
+        Err(error) => {
+            if error == WireError::NoMemoryLeft || error == WireError::from(TransactionError::TooManyWatched) {
+                context.session.watched.get_or_insert_default().is_incomplete = true;
+            }
+            error.reply(context.reply);
+        }
     }
 }
 

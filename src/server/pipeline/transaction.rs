@@ -87,6 +87,9 @@ impl Pipeline<'_, '_> {
                 let mut transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
                 let mut mix = std::mem::take(&mut transaction.mix);
                 let (watched, commands) = (session.take_watched(), transaction.close()?);
+                if watched.as_ref().is_some_and(|watched| watched.is_incomplete) {
+                    return Err(TransactionError::Aborted.into());
+                }
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
                 let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
                 let bytes = commands.bytes();

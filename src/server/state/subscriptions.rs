@@ -34,8 +34,8 @@ const CLIENT_SUBSCRIPTIONS_MAX: usize = 250_000;
 const PATTERNS_MAX: usize = 65_536;
 /// What all subscriptions of a node may take, each counted as its name and [`SUBSCRIPTION_BYTES`].
 const NODE_BYTES_MAX: usize = 1 << 30;
-/// At least what a channel's first subscription takes beside the name.
-pub const SUBSCRIPTION_BYTES: usize = 320;
+/// About what a channel's first subscription takes beside the name.
+pub const SUBSCRIPTION_BYTES: usize = 160;
 /// Steps of pattern matching for one message: about ten milliseconds.
 pub const MATCH_STEPS_MAX: usize = 1 << 23;
 /// Deliveries that a task may make before it lets others run: a few milliseconds.

@@ -3,7 +3,7 @@
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
 use crate::harness::cgroup::check_within_limit;
 use crate::harness::proxies::start_proxy;
-use crate::harness::requests::{commands, receive, say};
+use crate::harness::requests::{receive, say};
 use crate::harness::{Connection, eventually};
 
 fn names(count: usize, before: &str, bytes: usize) -> String {
@@ -25,9 +25,8 @@ fn a_full_store_refuses_to_await_or_watch_more_keys_than_fit() {
         assert_eq!(say(client, &format!("BLPOP{} 0.01", names(30_000, "", 1))), NO_MEMORY);
         assert_eq!(say(client, &format!("WATCH{}", names(150_000, "", 1))), NO_MEMORY);
         assert_eq!(say(client, &format!("BLPOP{} 0.01", names(50, "", 1))), "(nil)");
-        assert_eq!(say(client, "WATCH k"), "OK");
-        client.send_raw(&commands("MULTI;EXISTS k;EXEC")).unwrap();
-        assert_eq!([(); 3].map(|()| receive(client)), ["OK", "QUEUED", "0"]);
+        assert!(say(client, "MULTI ; EXISTS k ; EXEC").starts_with("OK ; QUEUED ; EXECABORT"));
+        assert_eq!(say(client, "WATCH k ; MULTI ; EXISTS k ; EXEC"), "OK ; OK ; QUEUED ; 0");
     }
     check_within_limit(node);
 }

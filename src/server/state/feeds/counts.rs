@@ -31,6 +31,8 @@ pub struct Counts {
     bytes: usize,
     /// Since when new names are left out.
     partial_since: Option<Instant>,
+    /// The other node may not have sent all its names yet.
+    pub(super) is_arriving: bool,
 }
 
 impl Counts {
@@ -38,7 +40,7 @@ impl Counts {
     pub(super) fn check_room(&mut self, ledger: &Ledger) {
         if self.partial_since.is_none() && self.bytes as u64 > ledger.working_bytes() / ASSURED_PART {
             let balance = ledger.measure();
-            if balance.last_room_bytes() < signed(balance.reserve_bytes / 4) {
+            if balance.last_room_bytes() < signed(balance.reserve_bytes / 8 * 3) {
                 tracing::warn!("no memory for a peer's further subscriptions: PUBLISH and PUBSUB will count too few");
                 self.partial_since = Some(Instant::now());
             }
@@ -83,7 +85,10 @@ impl Counts {
 
     /// Like [`Self::receiver_count`] for a plain channel, but leaves the matching of patterns to the other node.
     pub fn may_receive(&self, channel: &[u8]) -> bool {
-        self.pattern_bytes > 0 || self.partial_since.is_some() || self.subscriber_count(ChannelKind::Plain, channel) > 0
+        self.pattern_bytes > 0
+            || (self.is_arriving && self.bytes > 0)
+            || self.partial_since.is_some()
+            || self.subscriber_count(ChannelKind::Plain, channel) > 0
     }
 
     /// 0 if the patterns take too long to match, because the other node then drops the message.

@@ -249,6 +249,7 @@ impl Feed {
         match item {
             FeedItem::Probe(probe) => {
                 self.interests = probe.interests;
+                self.counts.is_arriving = probe.ticket == 0;
                 Some(FeedItem::Probe(probe))
             }
             FeedItem::Count { kind, name, count } => {
