@@ -242,8 +242,21 @@ impl Waiters {
     pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, time: Time, level: u16) {
         let mut registry = self.registry.lock();
         registry.ring_alarms(time.clock);
-        let marked = std::iter::from_fn(|| registry.marked.pop_first()).take(CHECKED_KEYS_MAX);
-        let mut keys = marked.map(|key| (key, Vec::new())).collect_tree();
+        let Registry { waiters, marked, .. } = &mut *registry;
+        let mut keys: BTreeMap<_, _> = std::iter::from_fn(|| marked.pop_first())
+            .take(CHECKED_KEYS_MAX)
+            .map(|key| (key, Vec::new()))
+            .collect_tree();
+        if !marked.is_empty() {
+            // A newcomer's keys are looked at out of turn, or it could take what earlier waiters are due.
+            let mut words_left = CHECKED_KEYS_MAX;
+            for waiter in submissions.iter().filter_map(|submission| waiters.get(&submission.chunk.waiter?)) {
+                for word in waiter.request.args.args().iter().take(words_left.max(KEYS_AT_ONCE)) {
+                    keys.extend(marked.take(word).map(|key| (key, Vec::new())));
+                    words_left = words_left.saturating_sub(1);
+                }
+            }
+        }
         let goes_last = |submission: &mut Submission| {
             let goes_last = submission.chunk.waiter.is_some_and(|id| !registry.keeps_its_place(id, &keys));
             if !goes_last {
