@@ -86,13 +86,22 @@ impl<'g> Waiter<'g> {
             is_wait: true,
             ..Registration::default()
         };
-        let _for_queues = shared.clients.budget.admit_registration(keys).await.map_err(refused)?;
-        let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
-        let _grant = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {
-            let grant = Box::pin(shared.clients.budget.grant_listed(bytes)).await;
-            Some(grant.ok_or(WireError::NoMemoryLeft).map_err(refused)?)
-        } else {
-            None
+        let admission = async {
+            let for_queues = shared.clients.budget.admit_registration(keys).await?;
+            let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
+            let for_reply = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {
+                Some(Box::pin(shared.clients.budget.grant_listed(bytes)).await.ok_or(WireError::NoMemoryLeft)?)
+            } else {
+                None
+            };
+            Ok::<_, WireError>((for_queues, for_reply))
+        };
+        let mut gone = std::pin::pin!(gone);
+        // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
+        let _grants = tokio::select! {
+            biased;
+            grants = admission => grants.map_err(refused)?,
+            () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
         };
         let mut waiting = group.begin_waiting_for(request.clone(), session.ticket, gone).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
