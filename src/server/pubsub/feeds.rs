@@ -52,6 +52,8 @@ struct Feed {
     /// A new feed gets all subscription counts, a page at a time. This is where the next page starts.
     cursor: Option<CountCursor>,
     page_sent_us: u64,
+    /// The peer has asked for all counts again. § The feed stays open meanwhile, so that no notification is lost.
+    owes_recount: bool,
     /// The probe of the last update.
     sent: Probe,
 }
@@ -84,6 +86,10 @@ impl Feeds {
                 peer.feed = None;
                 continue;
             };
+            if std::mem::take(&mut feed.owes_recount) {
+                FeedItem::Recount.append_to(&mut items);
+                feed.cursor = Some(CountCursor::default());
+            }
             if let Some(cursor) = feed.cursor.take_if(|_| feed.echo.sent_us >= feed.page_sent_us) {
                 feed.cursor = shared.pubsub.list_counts(&cursor, counts_into(&mut items));
                 feed.page_sent_us = now_us;
@@ -143,6 +149,7 @@ impl Feeds {
                     burst.count(channel, &shared).await;
                 }
                 FeedItem::MonitorLine(line) => shared.monitors.show_here(line),
+                FeedItem::Recount => feed.owes_recount = true,
                 FeedItem::Count { .. } | FeedItem::Find(_) | FeedItem::Invalidate { .. } => (),
             }
         }
@@ -182,7 +189,16 @@ impl Feeds {
                 shared.tracker.invalidate_redirected_to(*node);
                 self.last_id = self.last_id.wrapping_add(1);
                 let (echo, cursor) = (Probe::default(), Some(CountCursor::default()));
-                Feed { id: self.last_id, update_count: 0, report_count: 0, echo, cursor, page_sent_us: 0, sent: echo }
+                Feed {
+                    id: self.last_id,
+                    update_count: 0,
+                    report_count: 0,
+                    echo,
+                    cursor,
+                    page_sent_us: 0,
+                    owes_recount: false,
+                    sent: echo,
+                }
             });
         }
     }

@@ -3,7 +3,7 @@
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
 use crate::harness::cgroup::check_within_limit;
 use crate::harness::proxies::start_proxy;
-use crate::harness::requests::{receive, say};
+use crate::harness::requests::{commands, receive, say};
 use crate::harness::{Connection, eventually};
 
 fn names(count: usize, before: &str, bytes: usize) -> String {
@@ -56,6 +56,17 @@ fn a_full_cache_evicts_for_a_wide_wait() {
 }
 
 #[test]
+fn a_client_that_leaves_while_its_wait_needs_memory_makes_no_attempt() {
+    let mut cluster = start(128, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    let worker = &mut connect(node);
+    worker.send_raw(&commands(&format!("BLPOP{} 0", names(20_000, "", 1)))).expect("the node reads");
+    worker.close_sending();
+    assert_eq!(receive(worker), NO_MEMORY);
+}
+
+#[test]
 fn a_full_store_reaches_more_subscribers_of_a_proxy_than_it_can_count() {
     let mut cluster = start(128, "noeviction");
     let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
@@ -65,7 +76,17 @@ fn a_full_store_reaches_more_subscribers_of_a_proxy_than_it_can_count() {
     assert_eq!(say(subscriber, "SUBSCRIBE last"), "subscribe last 5501");
     call(publisher, &["PUBLISH", "last", "hello"]);
     assert_eq!(receive(subscriber), "message last hello");
-    assert_eq!(say(publisher, "FLUSHALL"), "OK");
-    eventually(WAIT, || node.log(), || say(publisher, "PUBSUB NUMSUB last") == "last 1");
+    assert_eq!(say(subscriber, "SUBSCRIBE __keyspace@0__:k"), "subscribe __keyspace@0__:k 5502");
+    let count_new_feeds = || proxy.log().matches("opening a new feed").count();
+    let new_feeds = count_new_feeds();
+    assert_eq!(say(publisher, "FLUSHALL ; CONFIG SET notify-keyspace-events K$"), "OK ; OK");
+    let is_counted = || {
+        if say(publisher, "SET k v") == "OK" {
+            assert_eq!(receive(subscriber), "message __keyspace@0__:k set");
+        }
+        say(publisher, "PUBSUB NUMSUB last") == "last 1"
+    };
+    eventually(WAIT, || node.log(), is_counted);
+    assert_eq!(count_new_feeds(), new_feeds, "notifications are lost between two feeds");
     check_within_limit(node);
 }

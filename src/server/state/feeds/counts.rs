@@ -29,7 +29,7 @@ pub struct Counts {
     /// The lengths of the patterns, each plus one.
     pattern_bytes: usize,
     bytes: usize,
-    /// Since when new names are left out.
+    /// `Some` while new names are left out: when that began, or when they were last asked for.
     partial_since: Option<Instant>,
     /// The other node may not have sent all its names yet.
     pub(super) is_arriving: bool,
@@ -47,9 +47,19 @@ impl Counts {
         }
     }
 
-    /// Whether names were left out, for which there may be room now.
-    pub(super) fn needs_renewal(&self, ledger: &Ledger) -> bool {
-        self.partial_since.is_some_and(|since| since.elapsed() >= RENEWAL_WAIT && !ledger.balance().is_low())
+    /// Whether to ask now for the names that were left out. True at most once in [`RENEWAL_WAIT`].
+    pub(super) fn take_renewal(&mut self, ledger: &Ledger) -> bool {
+        let is_due =
+            self.partial_since.is_some_and(|since| since.elapsed() >= RENEWAL_WAIT && !ledger.balance().is_low());
+        if is_due {
+            self.partial_since = Some(Instant::now());
+        }
+        is_due
+    }
+
+    /// The other node lists all its names again.
+    pub(super) fn begin_renewal(&mut self) {
+        self.partial_since = None;
     }
 
     pub fn set(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {

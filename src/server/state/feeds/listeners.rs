@@ -153,9 +153,7 @@ impl RemoteListeners {
     pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, shared: &Shared) {
         let mut feeds = self.feeds.write();
         let ledger = self.replication.replicas.ledger();
-        let follows = |feed: &Feed| {
-            feed.id == header.feed && feed.update_count + 1 == header.number && !feed.counts.needs_renewal(ledger)
-        };
+        let follows = |feed: &Feed| feed.id == header.feed && feed.update_count + 1 == header.number;
         if !feeds.get(&from).is_some_and(follows) {
             feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(shared));
             if header.number != 1 {
@@ -171,6 +169,9 @@ impl RemoteListeners {
             feed.counts.check_room(ledger);
         }
         items.into_iter().filter_map(|item| feed.apply(item, shared)).for_each(|item| item.append_to(&mut answers));
+        if feed.counts.take_renewal(ledger) {
+            FeedItem::Recount.append_to(&mut answers);
+        }
         let starts_tracking = feed.interests.tracking && !was_tracking;
         self.sum_up(&feeds);
         drop(feeds);
@@ -254,6 +255,10 @@ impl Feed {
             }
             FeedItem::Count { kind, name, count } => {
                 self.counts.set(*SubscriptionKind::ALL.get(usize::from(kind))?, name, count);
+                None
+            }
+            FeedItem::Recount => {
+                self.counts.begin_renewal();
                 None
             }
             // Only in plain mode are the ids of clients unique in the cluster.

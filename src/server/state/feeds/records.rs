@@ -97,6 +97,9 @@ pub enum FeedItem<'a> {
         message: &'a [u8],
     },
     MonitorLine(#[serde(serialize_with = "in_one_piece")] &'a [u8]),
+    /// In a report, this asks for all counts again. In an update, it says that they follow. An origin of release 0.4
+    /// drops the report, and so opens a new feed.
+    Recount,
 }
 
 impl FeedHeader {
