@@ -23,16 +23,18 @@ pub struct Submission {
     pub outcome: oneshot::Sender<ChunkOutcome>,
     /// The chunk's share of `BYTES_MAX` while it is queued.
     room: Option<OwnedSemaphorePermit>,
+    /// How often its first write was measured, and then had to wait for memory.
+    pub(crate) vain_measurements: u8,
 }
 
 impl Submission {
     pub fn new(chunk: Chunk, outcome: oneshot::Sender<ChunkOutcome>) -> Self {
-        Self { chunk, outcome, room: None }
+        Self { chunk, outcome, room: None, vain_measurements: 0 }
     }
 
     /// A chunk of the proposer's own, whose outcome nobody waits for.
     pub fn unanswered(chunk: Chunk) -> Self {
-        Self { chunk, outcome: oneshot::channel().0, room: None }
+        Self::new(chunk, oneshot::channel().0)
     }
 
     pub fn leave_queue(&mut self) {
@@ -82,7 +84,7 @@ impl Submissions {
             Some(self.room.clone().acquire_many_owned(bytes).await.expect("it is never closed"))
         };
         let (outcome, receiver) = oneshot::channel();
-        self.queue.send(Submission { chunk, outcome, room }).await.ok().map(|()| receiver)
+        self.queue.send(Submission { room, ..Submission::new(chunk, outcome) }).await.ok().map(|()| receiver)
     }
 }
 

@@ -23,7 +23,8 @@ use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submiss
 use crate::group::proposer::admission::Admission;
 use crate::group::proposer::admission::waiting::LARGE_BYTES_MIN;
 use crate::group::proposer::round::Round;
-use crate::ledger::{Grant, Part};
+use crate::ledger::{Grant, Part, signed};
+use crate::platform;
 use crate::protocol::Reply;
 use crate::raft::blocking;
 
@@ -211,9 +212,13 @@ impl Admission {
             }
             // Without the loan for their quick bounds, the first op gets a turn by itself.
             if is_alone {
-                match if fits { Some(fitting.peak) } else { fitting.lacked } {
-                    Some(peak) => self.waiting.add(submissions.remove(first), peak),
-                    None => self.refuse(submissions.remove(first)),
+                let submission = submissions.remove(first);
+                let refused = match if fits { Some(fitting.peak) } else { fitting.lacked } {
+                    Some(peak) => self.waiting.add_measured(submission, peak),
+                    None => Some(submission),
+                };
+                if let Some(submission) = refused {
+                    self.refuse(submission);
                 }
             }
             is_alone = !is_alone;
@@ -232,11 +237,18 @@ impl Admission {
         let (mut fitting, state, submission) =
             (self.begin_fitting(round), self.state.clone(), submissions.remove(index));
         let is_long = Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured);
+        let ledger = self.evictor.memory.ledger.clone();
         let measure = move || {
             let op = Outline::all(submission.chunk.op_bytes()).next().expect("the chunk has an op");
             let room = if op.deletes_keys() { fitting.room.for_freeing() } else { fitting.room };
             fitting.room = room.for_built_entry(Peak { logged_bytes: op.body.len() as u64, ..Peak::default() });
             let fits = fitting.try_add_measured(op, &state.keyspace);
+            // § The pages that measuring has used must not deny the write its loan, or it would be measured again.
+            let bytes = fitting.peak.bytes();
+            if is_long && fits && bytes > LARGE_BYTES_MIN && signed(bytes) > ledger.measure().grantable_bytes() {
+                platform::release_free_memory();
+                ledger.measure();
+            }
             (fitting, fits, submission)
         };
         // Blocking work fails only when the process is ending.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::command::{Outline, Peak, grows};
+use crate::command::{Outline, Peak, can_be_measured, grows};
 use crate::group::credit::needed_bytes;
 use crate::group::memory::{Account, MemoryAccounts};
 use crate::group::proposal::Submission;
@@ -24,6 +24,9 @@ const EVICTING_WAIT_MAX: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause before a large write is tried again is random, so that two leaders whose loans have met do not meet again.
 const PAUSE_MS_MAX: u64 = 50;
+/// A measured write pauses this much longer each time, which adds up to about `EVICTING_WAIT_MAX`.
+const PAUSE_STEP: Duration = Duration::from_millis(100);
+const VAIN_MEASUREMENTS_MAX: u8 = 25;
 /// Most large writes have their room sooner, without evicting for their entries too.
 const HELD_UP_MIN: Duration = Duration::from_millis(500);
 
@@ -71,6 +74,21 @@ impl Waiting {
 
     pub fn add(&mut self, submission: Submission, peak: Peak) {
         self.writes.push((submission, Self::need(peak)));
+    }
+
+    /// Like [`Self::add`], after the write's exact bound was found. § Finding it again holds up the group's other
+    /// writes, so the pauses between the tries grow. Returns the submission if it has had its last try.
+    pub(super) fn add_measured(&mut self, mut submission: Submission, peak: Peak) -> Option<Submission> {
+        let mut need = Self::need(peak);
+        if need.is_large && Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured) {
+            if submission.vain_measurements == VAIN_MEASUREMENTS_MAX {
+                return Some(submission);
+            }
+            need.from += PAUSE_STEP * u32::from(submission.vain_measurements);
+            submission.vain_measurements += 1;
+        }
+        self.writes.push((submission, need));
+        None
     }
 
     /// § While small writes wait, new ones line up behind them. They would otherwise take each bit of room first.
