@@ -232,9 +232,10 @@ class Sweep:
             fill += b"".join(encode(b"SET", b"%d" % key, blobs[b"BLOCK"]) for key in range(BALLAST * family.spills))
             for node in (leader, peer):
                 send(node.port, [fill, encode(b"FUNCTION", b"LOAD", LIBRARY)])
-            # Valkey has no JSON documents or Bloom filters to dump.
-            payload = fetch(peer.port, b"DUMP", b"k") or fetch(leader.port, b"DUMP", b"k")
-            blobs |= {b"PAYLOAD": payload, b"LIBRARIES": fetch(peer.port, b"FUNCTION", b"DUMP")}
+            if any("PAYLOAD" in template for _, template in loads):
+                # Valkey has no JSON documents or Bloom filters to dump.
+                blobs[b"PAYLOAD"] = fetch(peer.port, b"DUMP", b"k") or fetch(leader.port, b"DUMP", b"k")
+            blobs[b"LIBRARIES"] = fetch(peer.port, b"FUNCTION", b"DUMP")
             for kind, template in loads:
                 requests, term = expand(template, kind, size, blobs), leader.groups("term")
                 for node in (leader, peer):
