@@ -169,7 +169,8 @@ impl RemoteListeners {
             feed.counts.check_room(ledger);
         }
         items.into_iter().filter_map(|item| feed.apply(item, shared)).for_each(|item| item.append_to(&mut answers));
-        if feed.counts.take_renewal(ledger) {
+        if feed.counts.take_renewal(ledger) && self.replication.replicas.topology().level() >= FeedItem::Recount.level()
+        {
             FeedItem::Recount.append_to(&mut answers);
         }
         let starts_tracking = feed.interests.tracking && !was_tracking;

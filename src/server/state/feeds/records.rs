@@ -8,7 +8,7 @@
 use bytes::Buf;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::cluster::NodeId;
+use crate::cluster::{FIRST_LEVEL, NodeId};
 use crate::replication::Replication;
 
 /// A record takes no further counts or observations once they have this many bytes.
@@ -97,8 +97,7 @@ pub enum FeedItem<'a> {
         message: &'a [u8],
     },
     MonitorLine(#[serde(serialize_with = "in_one_piece")] &'a [u8]),
-    /// In a report, this asks for all counts again. In an update, it says that they follow. An origin of release 0.4
-    /// drops the report, and so opens a new feed.
+    /// In a report, this asks for all counts again. In an update, it says that they follow.
     Recount,
 }
 
@@ -115,6 +114,11 @@ impl FeedHeader {
 }
 
 impl FeedItem<'_> {
+    /// The feature level from which every node that has feeds knows the item.
+    pub(super) fn level(&self) -> u16 {
+        if matches!(self, Self::Recount) { 5 } else { FIRST_LEVEL }
+    }
+
     pub fn append_to(&self, items: &mut Vec<u8>) {
         *items = postcard::to_extend(self, std::mem::take(items)).expect("an item has serializable fields only");
     }
