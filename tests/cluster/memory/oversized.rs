@@ -152,8 +152,9 @@ fn a_string_larger_than_the_node_goes_through_a_snapshot() {
 fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
     let cluster = start(&[false], &["--memory-limit", "200000000", "--maxmemory-policy", "allkeys-random"]);
     let mut connection = cluster.nodes[0].connect();
-    assert_eq!(call(&mut connection, "SETRANGE zeros 3000000 x"), "3000001");
-    (0..45).for_each(|number| assert_eq!(call(&mut connection, &format!("BITOP NOT k{number} zeros")), "3000001"));
+    // The last values exceed the capacity, so none is made from a key, which might have been evicted.
+    let value = "x".repeat(3_000_000);
+    (0..45).for_each(|number| assert_eq!(call(&mut connection, &format!("SET k{number} {value}")), "OK"));
     // The source may be evicted too. Beside the result, a second buffer of its size is needed for a moment.
     let is_stored = || {
         call(&mut connection, "SETRANGE wide 30000000 x");
@@ -161,7 +162,7 @@ fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
     };
     eventually(Duration::from_secs(60), || "room by eviction".to_owned(), is_stored);
     let key_count: usize = call(&mut connection, "DBSIZE").parse().unwrap();
-    assert!((20..48).contains(&key_count), "{key_count} keys");
+    assert!((20..47).contains(&key_count), "{key_count} keys");
 }
 
 #[test]
