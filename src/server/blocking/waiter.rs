@@ -163,8 +163,8 @@ impl<'g> Waiter<'g> {
             WaiterPlace::Here { group, leadership, is_write, .. } => {
                 matches!(shared.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
                     && group.leadership() == *leadership
-// As when a Redis becomes a replica, a worker has to learn that no job will come.
-&& !(*is_write && group.is_following())
+                    // As when a Redis becomes a replica, a worker has to learn that no job will come.
+                    && !(*is_write && group.is_following())
                     && shared.replication.routes.is_led(group.id())
                     && (!self.is_joint || shared.has_single_group())
             }
