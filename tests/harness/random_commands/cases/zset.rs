@@ -112,9 +112,15 @@ const POOLS: &[Pool] = &[
     ("match", &["MATCH m1*", "match ?", "MATCH *"]),
 ];
 
-/// Valkey takes a negative offset into a large sorted set for 0.
 fn is_disputed(request: &[&[u8]]) -> bool {
-    request.windows(3).any(|words| words[0].eq_ignore_ascii_case(b"limit") && words[1].starts_with(b"-"))
+    match *request {
+        // The key of spoiled requests may hold unequal scores. Valkey's range of members then varies from run to run.
+        [b"ZLEXCOUNT" | b"ZRANGEBYLEX" | b"ZREVRANGEBYLEX" | b"ZREMRANGEBYLEX", b"{t}junk", ..]
+        | [b"ZRANGE", b"{t}junk", _, _, b"BYLEX", ..]
+        | [b"ZRANGESTORE", _, b"{t}junk", _, _, b"BYLEX", ..] => true,
+        // Valkey takes a negative offset into a large sorted set for 0.
+        _ => request.windows(3).any(|words| words[0].eq_ignore_ascii_case(b"limit") && words[1].starts_with(b"-")),
+    }
 }
 
 /// Compares long numbers and zeros by their value. Redis prints some doubles with a digit more than they need, and keeps
