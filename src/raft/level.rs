@@ -6,7 +6,8 @@
 //! | 2 | 0.2 | up to 285 | `KVSNAP02` | 7 |
 //! | 3 | 0.3 | up to 400 | `KVSNAP03` | 8 |
 //! | 4 | 0.4 | up to 590 | `KVSNAP04` | 9 |
-//! | 5 | 0.5 | 700 to 899 | `KVSNAP05` | 10 |
+//! | 5 | 0.5 | up to 899 | `KVSNAP05` | 10 |
+//! | 6 | 0.6 | 900 to 999 | `KVSNAP06` | 11 |
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.

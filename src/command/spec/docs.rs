@@ -38,6 +38,7 @@ impl Docs {
             "0.2.0" => 2,
             "0.3.0" => 3,
             "0.4.0" => 4,
+            "0.5.0" => 5,
             _ => crate::cluster::LATEST_LEVEL,
         }
     }
