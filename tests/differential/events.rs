@@ -1,9 +1,9 @@
 //! Keyspace notifications: both servers must publish the same events, in the same order, for the same commands.
 
-use crate::harness::Connection;
 use crate::harness::oracle::Version::{self, Redis, Valkey};
 use crate::harness::random_commands::reply::{Reply, show};
 use crate::harness::random_commands::template::Request;
+use crate::harness::{Connection, skip};
 
 /// Older oracles name or order some events differently.
 const SINCE: &[Version] = &[Redis(7, 4), Valkey(9, 0)];
@@ -20,7 +20,7 @@ impl Subscribers {
     /// `None` if the oracle is too old.
     pub fn start(mut connections: [Connection; 2], oracle: Version) -> Option<Self> {
         if !SINCE.iter().any(|oldest| oracle.is_at_least(*oldest)) {
-            println!("SKIPPED: comparing events needs one of {SINCE:?}, and the oracle is {oracle:?}");
+            skip(&format!("one of {SINCE:?} instead of {oracle:?}, to compare events"));
             return None;
         }
         for connection in &mut connections {

@@ -7,7 +7,7 @@ use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{Pool, with_shortest_digits, without_idle_times, without_unused_fields};
 use crate::harness::random_commands::reply::{Compare, Reply, exact, unordered, unordered_pairs};
 use crate::harness::random_commands::template::Templates;
-use crate::harness::{Cluster, Connection};
+use crate::harness::{Cluster, Connection, skip};
 
 const ROUNDS: ByLength<usize> = ByLength { short: 2, long: 8 };
 const ALL: &[Version] = &[Redis(7, 0), Valkey(7, 2)];
@@ -131,7 +131,7 @@ const SAMPLES: &[Sample] = &[
 fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
-        return println!("SKIPPED: exchanging payloads needs Valkey 9.1, or KVORUM_ORACLE");
+        return skip("Valkey 9.1, or a server in KVORUM_ORACLE");
     }
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let [mut ours, mut also_ours] = [cluster.nodes[0].connect(), cluster.nodes[0].connect()];

@@ -23,7 +23,6 @@ use std::time::Instant;
 
 use self::events::Subscribers;
 use self::servers::{SEED, Servers};
-use crate::harness::Cluster;
 use crate::harness::flags::SPREAD;
 use crate::harness::length::ByLength;
 use crate::harness::oracle::{Oracle, Version};
@@ -32,6 +31,7 @@ use crate::harness::random_commands::cases::{BACKGROUND, Cases, FAMILIES, Family
 use crate::harness::random_commands::reply::{Compare, Reply};
 use crate::harness::random_commands::template::{Request, Templates};
 use crate::harness::spilling::{figure, start_cold, wait_until_cold};
+use crate::harness::{Cluster, skip};
 
 const FLAGS: &[&str] = &["--appendfsync", "no"];
 const COMMAND_COUNT: ByLength<u64> = ByLength { short: 1_000, long: 6_000 };
@@ -79,7 +79,7 @@ fn random_commands_on_home_keys_get_the_oracles_replies_with_spread() {
 fn compare_in(protocol: &str, cluster: &Cluster, before_pipeline: &mut dyn FnMut(&mut Pipeline)) {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
-        return println!("SKIPPED: the differential test needs Valkey 9.1, or KVORUM_ORACLE");
+        return skip("Valkey 9.1, or a server in KVORUM_ORACLE");
     }
 
     let chosen = std::env::var("KVORUM_DIFFERENTIAL_FAMILY").ok();

@@ -5,13 +5,12 @@ use std::process::Command;
 
 use super::pages::read;
 use crate::harness::launch::outcome;
-use crate::harness::{KVORUM, Node, free_ports};
+use crate::harness::{KVORUM, Node, free_ports, skip};
 
 #[test]
 fn the_page_runs_as_written() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
-        eprintln!("skipped: redis-cli is not installed");
-        return;
+        return skip("`redis-cli`");
     }
     let (directory, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let page = read("docs/operate/standby.md").replace("7002", "<west>").replace("7001", &ports[0].to_string());

@@ -30,7 +30,7 @@ fn every_key_is_linearizable_through_every_fault() {
 #[test]
 fn the_control_finds_the_writes_that_a_redis_cluster_loses() {
     if from_environment("KVORUM_FAULT_CONTROL") != Some(1) {
-        println!("skipped: KVORUM_FAULT_CONTROL=1 runs it");
+        println!("not asked for: KVORUM_FAULT_CONTROL=1 runs it");
         return;
     }
     let seed = seed();

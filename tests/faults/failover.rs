@@ -14,7 +14,7 @@ use super::nodes::Nodes;
 use super::run::{Aftermath, Run, from_environment, seed};
 use super::schedule::Fault;
 use crate::harness::host::VIOLATION;
-use crate::harness::{Connection, Reply};
+use crate::harness::{Connection, Reply, skip};
 
 /// With the longest outage allowed: the figure in docs/reference/performance.md, plus room for a busy machine and a
 /// debug build.
@@ -84,7 +84,7 @@ fn failover_table() {
     let mut run = Run::new(Nodes::kvorum(), seed);
     let (possible, left_out): (Vec<_>, Vec<_>) =
         CAUSES.into_iter().partition(|(_, fault, _)| fault.lacks(&run.nodes).is_none());
-    left_out.iter().for_each(|(cause, ..)| println!("left out, for want of root or `ip`: {cause}"));
+    left_out.iter().for_each(|(cause, ..)| skip(&format!("root and `ip`, for the cause {cause:?}")));
     let mut outages: Vec<Vec<Duration>> = Vec::new();
     for (_, fault, _) in &possible {
         let mut trial = || {

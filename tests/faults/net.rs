@@ -17,6 +17,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::harness::skip;
+
 const PREFIX: &str = "kvf";
 /// Two blocks of 256 networks that are set aside for measurements, so nobody's own.
 const NETWORKS: u32 = 512;
@@ -34,10 +36,11 @@ pub struct Net {
 }
 
 impl Net {
-    /// `None` where namespaces cannot be made: not root, no `ip`, or a kernel without them.
+    /// `None`, and the test is skipped, where namespaces cannot be made: not root, no `ip`, or a kernel without them.
     pub fn build(nodes: usize) -> Option<Self> {
         static BUILT: AtomicU32 = AtomicU32::new(0);
         if !rustix::process::geteuid().is_root() || !ip("", &["netns", "list"]) {
+            skip("root and `ip`, for network namespaces");
             return None;
         }
         remove_leftovers();
@@ -45,7 +48,11 @@ impl Net {
         let name = format!("{PREFIX}{}-{built}", std::process::id());
         let net = Self { name, network: (std::process::id() + built * 7) % NETWORKS, nodes };
         // Dropped, and so taken down again, if it fails half-way.
-        net.connect().then_some(net)
+        if !net.connect() {
+            skip("a kernel that allows network namespaces and veth links");
+            return None;
+        }
+        Some(net)
     }
 
     fn connect(&self) -> bool {
@@ -225,10 +232,7 @@ fn is_refused(net: &Net, from: usize, to: usize) -> bool {
 
 #[test]
 fn a_cut_stops_one_direction_alone_and_clients_reach_every_node() {
-    let Some(net) = Net::build(2) else {
-        println!("skipped: no network namespaces here");
-        return;
-    };
+    let Some(net) = Net::build(2) else { return };
     let forwards = |from: usize, to: usize| {
         let (from, to, link) = (net.node(from), net.node(to), format!("{PREFIX}r{}-{}", net.network as u8, from + 1));
         ip(&net.router(), &["route", "get", &to.to_string(), "from", &from.to_string(), "iif", &link])

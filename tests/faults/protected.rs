@@ -41,10 +41,7 @@ fn found(net: &Net, count: usize, level: &str, directory: &Path) -> Vec<Node> {
 
 #[test]
 fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
-    let Some(net) = Net::build(3) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(3) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut nodes = found(&net, 3, "", directory.path());
     nodes[2].kill();
@@ -61,10 +58,7 @@ fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
 
 #[test]
 fn a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
-    let Some(net) = Net::build(2) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(2) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut nodes = found(&net, 2, "1", directory.path());
     nodes[1].kill();
@@ -76,10 +70,7 @@ fn a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
 
 #[test]
 fn a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees() {
-    let Some(net) = Net::build(2) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(2) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let start = |index: usize, name: &str, flags: &[&str]| {
         let place = directory.path().join(name);
@@ -112,10 +103,7 @@ fn a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees() {
 
 #[test]
 fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
-    let Some(net) = Net::build(1) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let (host, data) = (net.node(0).to_string(), directory.path().display().to_string());
     let flags = ["--bind", &host, "--requirepass", "s", "--data-dir", &data].map(str::to_owned);
@@ -151,10 +139,7 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
 
 #[test]
 fn protected_mode_covers_keys_over_http() {
-    let Some(net) = Net::build(1) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = found(&net, 1, "", directory.path()).remove(0);
     for (flag, expected) in [("--http-keys=yes", "protected mode"), ("--protected-mode=no", "no_such_key")] {
@@ -169,10 +154,7 @@ fn protected_mode_covers_keys_over_http() {
 
 #[test]
 fn a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys() {
-    let Some(net) = Net::build(1) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = found(&net, 1, "", directory.path()).remove(0);
     for (flag, status) in [("--protected-mode=no", 403), ("--http-keys=yes", 200)] {
@@ -186,10 +168,7 @@ fn a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys(
 
 #[test]
 fn the_sentinel_port_answers_other_hosts_only_outside_protected_mode() {
-    let Some(net) = Net::build(1) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
+    let Some(net) = Net::build(1) else { return };
     let reached = format!("{} {PORT}", net.node(0));
     for (flag, expected) in [
         ("--protected-mode=yes", "DENIED"),

@@ -14,9 +14,9 @@ use super::moves::{Mover, Moves};
 use super::nodes::{FOUNDERS, Groups, Nodes};
 use super::report::{Report, has_two_leaders};
 use super::schedule::{Fault, SNAPSHOT_INSTALLED, Schedule};
-use crate::harness::holds_within;
 use crate::harness::host::{Host, Stopwatch};
 use crate::harness::random::Random;
+use crate::harness::{holds_within, skip};
 
 /// Before a fault, and after it, for clients to work in peace.
 const CALM: Duration = Duration::from_millis(400);
@@ -260,12 +260,12 @@ pub fn from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
 }
 
-/// Says what is left out and why. A run that somebody asked for as root is to leave out nothing.
+/// Skips the kinds that this machine cannot cause. A run that somebody asked for as root is to leave out nothing.
 pub fn possible_kinds(nodes: &Nodes, groups: Groups) -> Vec<Fault> {
     let chosen = chosen_kinds().into_iter().filter(|kind| groups == Groups::Several || !kind.needs_moves());
     let (kinds, left_out): (Vec<Fault>, Vec<Fault>) = chosen.partition(|kind| kind.lacks(nodes).is_none());
     for kind in &left_out {
-        println!("left out: {kind:?}, for want of {}", kind.lacks(nodes).expect("it lacks something"));
+        skip(kind.lacks(nodes).expect("it lacks something"));
     }
     let is_asked_for = from_environment("KVORUM_FAULT_SECONDS").is_some();
     let may_leave_out = !is_asked_for || !rustix::process::geteuid().is_root();

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::host::VIOLATION;
-use super::{Cluster, KVORUM, Node, WAIT, holds_within};
+use super::{Cluster, KVORUM, Node, WAIT, holds_within, skip};
 
 const ROOT: &str = "/sys/fs/cgroup";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
@@ -62,7 +62,7 @@ impl Cgroup {
         if !self.memory.as_ref().is_some_and(|directory| directory.set("cpu.max", "50000 100000")) {
             self.cpu = Directory::make("cpu").filter(|directory| directory.set("cpu.cfs_quota_us", "50000"));
             if self.cpu.is_none() {
-                println!("no cpu cgroup can be made: the node may use every core");
+                skip("a cpu cgroup, to limit a node to half a core");
             }
         }
         self

@@ -4,6 +4,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::skip;
+
 const NAME: &str = "kvf-disk-";
 const BALLAST: &str = "ballast";
 
@@ -13,13 +15,17 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// `None` where mounting is not allowed. `size` as tmpfs takes it.
+    /// `None`, and the test is skipped, where mounting is not allowed. `size` as tmpfs takes it.
     pub fn mount(place: &Path, size: &str) -> Option<Self> {
         unmount_leftovers();
         std::fs::create_dir_all(place).expect("a directory");
         let (size, name) = (format!("size={size}"), format!("{NAME}{}", std::process::id()));
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, &name]).arg(place).output();
-        mounted.is_ok_and(|output| output.status.success()).then(|| Self { place: place.to_owned() })
+        if !mounted.is_ok_and(|output| output.status.success()) {
+            skip("root and `mount`, for a small disk");
+            return None;
+        }
+        Some(Self { place: place.to_owned() })
     }
 
     /// Leaves no byte on it, also of what was given back since.

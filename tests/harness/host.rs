@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Before what may never be, however little of the processor was to be had: `.ci/run` gives no test that says so a second chance.
+/// Begins the report of a broken guarantee, which a slow machine cannot explain.
 pub const VIOLATION: &str = "VIOLATION: ";
 /// Waits end all the same, however little of the processor is to be had.
 const LONGER_MAX: u32 = 6;

@@ -30,6 +30,7 @@ pub mod relay;
 pub mod requests;
 pub mod sample;
 pub mod shim;
+mod skipping;
 pub mod snapshots;
 pub mod spilling;
 pub mod standby;
@@ -43,5 +44,6 @@ pub mod writers;
 
 pub use self::nodes::{Cluster, KVORUM, Node};
 pub use self::ports::free_ports;
+pub use self::skipping::skip;
 pub use self::waiting::{LIMIT, LONG_WAIT, WAIT, eventually, eventually_with_backoff, holds_within};
 pub use self::wire::{ClusterClient, Connection, Reply, encode, read_reply};

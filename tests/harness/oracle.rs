@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::{Connection, eventually, free_ports};
+use super::{Connection, eventually, free_ports, skip};
 
 /// The programs that `.ci/install` provides. Releases differ in their error texts, corner cases
 /// and file formats, so a program of another release counts as not installed.
@@ -59,7 +59,7 @@ impl Oracle {
         // Asked before the start, because another release may refuse the flags or the files that they name.
         let printed = Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
         if !String::from_utf8_lossy(&printed).contains(&format!(" v={release}.")) {
-            println!("SKIPPED: {program} is not installed in release {release}");
+            skip(&format!("`{program}` in release {release}"));
             return None;
         }
         Self::start_program(program, flags)
@@ -70,7 +70,7 @@ impl Oracle {
     pub fn first_since<'a>(oracles: &'a [Self], since: &[Version], subject: &str) -> Option<&'a Self> {
         let found = oracles.iter().find(|oracle| oracle.version().is_at_least_one_of(since));
         if found.is_none() {
-            println!("SKIPPED: {subject}, which needs one of {since:?}");
+            skip(&format!("one of {since:?}, for {subject}"));
         }
         found
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::Node;
+use super::{Node, skip};
 
 /// Shared with the nodes it was given to, in the layout of `shim.c`'s `struct control`.
 pub struct Shim {
@@ -54,11 +54,15 @@ static COMPILED: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
 });
 
 impl Shim {
-    /// `None` where there is no compiler. `directory` is the test's own, `name` one in it.
+    /// `None`, and the test is skipped, where there is no compiler. `directory` is the test's own, `name` one in it.
     pub fn build(directory: &Path, name: &str) -> Option<Self> {
         let (library, path) = (directory.join("shim.so"), directory.join(name));
         if !library.exists() {
-            std::fs::write(&library, COMPILED.as_ref()?).expect("writes");
+            let Some(compiled) = COMPILED.as_ref() else {
+                skip("a C compiler named `cc`");
+                return None;
+            };
+            std::fs::write(&library, compiled).expect("writes");
         }
         let control = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let undo = directory.join(format!("{name}.undo"));

@@ -3,7 +3,7 @@
 use super::copies::field;
 use super::host::Stopwatch;
 use super::queries::call;
-use super::{Cluster, Connection, LIMIT, Node};
+use super::{Cluster, Connection, LIMIT, Node, skip};
 
 /// The usual directory for temporary files may be in memory.
 pub const DIRECTORY: &str = env!("CARGO_TARGET_TMPDIR");
@@ -16,7 +16,7 @@ pub fn let_spill(node: &mut Node, size: &str) {
 /// Nodes on which every string spills at once, however short. `None` if this build cannot do that.
 pub fn prepare_cold(count: usize, flags: &[&str]) -> Option<Cluster> {
     if !cfg!(all(debug_assertions, target_os = "linux")) {
-        println!("SKIPPED: only a debug build for Linux spills every string");
+        skip("a build for Linux with debug assertions, to spill every string");
         return None;
     }
     let mut cluster = Cluster::prepare(count, flags);

@@ -14,7 +14,7 @@ use crate::harness::host::VIOLATION;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill};
 use crate::harness::transfer::{backed_up, fail, keys_in, rdb, string_record, succeed};
-use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually, skip};
 
 /// Sends SYNC, and reads up to the first byte of the file. Returns the end mark too.
 fn begin_sync(node: &Node) -> (Connection, String) {
@@ -182,7 +182,7 @@ fn redis_cli_gets_a_file_and_a_replica_is_refused() {
     node.ask(&["FUNCTION", "LOAD", LIBRARY]);
     let help = Command::new("redis-cli").arg("--help").output().map(|output| [output.stdout, output.stderr].concat());
     if !String::from_utf8_lossy(&help.unwrap_or_default()).contains("--functions-rdb") {
-        return println!("SKIPPED: redis-cli is not installed in release 7.0 or later");
+        return skip("`redis-cli` in release 7.0 or later");
     }
     for (flag, key_count) in [("--rdb", 1), ("--functions-rdb", 0)] {
         let output = Command::new("redis-cli").args(["-p", &node.port.to_string(), flag]).arg(&path).output().unwrap();

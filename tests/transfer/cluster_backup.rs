@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::harness::flags::STEADY;
 use crate::harness::transfer::keys_in;
-use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually, skip};
 
 /// Three nodes, and their keys in ascending order.
 fn filled() -> (Cluster, Vec<String>) {
@@ -20,7 +20,7 @@ fn filled() -> (Cluster, Vec<String>) {
 fn the_files_of_redis_cli_have_every_key_once() {
     let help = Command::new("redis-cli").args(["--cluster", "help"]).output();
     if !help.is_ok_and(|help| String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("backup")) {
-        return println!("SKIPPED: redis-cli is not installed in release 6.0 or later");
+        return skip("`redis-cli` in release 6.0 or later");
     }
     let (cluster, keys) = filled();
     let mut command = Command::new("redis-cli");

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use crate::harness::copies::{await_copy, await_info, follow, say, url};
 use crate::harness::flags::PLAIN;
 use crate::harness::transfer::{fail, start_oracle, succeed};
-use crate::harness::{Cluster, Connection, LONG_WAIT, eventually, free_ports};
+use crate::harness::{Cluster, Connection, LONG_WAIT, eventually, free_ports, skip};
 
 /// Debian's Redis, started on a config file.
 struct Configured {
@@ -20,7 +20,7 @@ impl Configured {
     fn start(file: &Path, port: u16, flags: &[&str]) -> Option<Self> {
         let mut command = Command::new("redis-server");
         command.arg(file).args(flags).current_dir(file.parent()?).stdout(Stdio::null());
-        let server = Self { child: command.spawn().inspect_err(|_| println!("SKIPPED: no redis-server")).ok()?, port };
+        let server = Self { child: command.spawn().inspect_err(|_| skip("`redis-server`")).ok()?, port };
         eventually(LONG_WAIT, || "Redis accepts".to_owned(), || Connection::open(port).is_ok());
         Some(server)
     }

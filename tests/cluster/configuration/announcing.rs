@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use crate::harness::launch::{kvorum, outcome};
 use crate::harness::queries::wait_ready;
-use crate::harness::{Cluster, Connection, Node, WAIT, eventually, free_ports};
+use crate::harness::{Cluster, Connection, Node, WAIT, eventually, free_ports, skip};
 
 const SECOND_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
@@ -71,8 +71,7 @@ fn a_cluster_that_announces_loopback_to_other_machines_says_so() {
 #[test]
 fn wildcards_of_both_families_and_overlapping_addresses_can_be_bound() {
     if TcpListener::bind("[::1]:0").is_err() {
-        println!("skipped: this machine has no IPv6");
-        return;
+        return skip("IPv6 on the loopback interface");
     }
     for bind in ["0.0.0.0,::", "::,0.0.0.0", "127.0.0.1,*,[::1],::1"] {
         let cluster = Cluster::start(2, &["--bind", bind]);

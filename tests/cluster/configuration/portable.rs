@@ -1,12 +1,11 @@
 //! Whole nodes on the fallbacks that replace Linux's own features on macOS (`src/platform/linux.rs`).
 
-use crate::harness::{Cluster, Node};
+use crate::harness::{Cluster, Node, skip};
 
 #[test]
 fn a_cluster_on_the_portable_fallbacks_keeps_its_data_through_a_crash() {
     if !cfg!(debug_assertions) {
-        println!("skipped: only a build with debug assertions can switch to the fallbacks");
-        return;
+        return skip("a build with debug assertions, to switch to the fallbacks");
     }
     let mut cluster = Cluster::prepare(3, &["--log-segment-bytes", "1mb"]);
     cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_PORTABLE", "1"));

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::harness::launch::{kvorum, node, node_with_file, outcome};
 use crate::harness::queries::{setting, wait_ready};
-use crate::harness::{Connection, WAIT, eventually, free_ports};
+use crate::harness::{Connection, WAIT, eventually, free_ports, skip};
 
 #[test]
 fn the_flags_of_redis_start_a_node_that_keeps_its_writes() {
@@ -102,7 +102,7 @@ fn an_optional_address_that_the_machine_lacks_is_skipped() {
     // Reserved for documentation. The node only tries to bind it, and sends nothing there.
     const MISSING: &str = "192.0.2.77";
     if std::net::TcpListener::bind((MISSING, 0)).is_ok() {
-        return eprintln!("skipped: this machine can bind any address");
+        return skip("a machine that cannot bind addresses that it lacks");
     }
     let directory = tempfile::tempdir().unwrap();
     let (code, errors) = outcome(kvorum(directory.path()).args(["--bind", "127.0.0.1", MISSING]));

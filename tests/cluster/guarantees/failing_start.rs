@@ -80,11 +80,7 @@ fn start_again(fault: Fault, node: &mut Node, shim: &Shim) {
 
 fn prepare(count: usize, flags: &[&str]) -> Option<(Cluster, Shim)> {
     let mut cluster = Cluster::prepare(count, flags);
-    let shim = Shim::build(cluster.directory(), "control");
-    if shim.is_none() {
-        println!("skipped: no C compiler here");
-    }
-    let shim = shim?;
+    let shim = Shim::build(cluster.directory(), "control")?;
     shim.load_into(&mut cluster.nodes[0]);
     Some((cluster, shim))
 }

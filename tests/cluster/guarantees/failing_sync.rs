@@ -14,10 +14,7 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 #[test]
 fn a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_with_everything() {
     let mut cluster = Cluster::prepare(3, &[]);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return;
-    };
+    let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     shim.load_into(&mut cluster.nodes[0]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

@@ -198,10 +198,7 @@ fn a_node_alone_comes_back_with_what_it_has() {
 #[test]
 fn a_leader_that_went_on_brings_a_follower_that_has_lost_writes_up_to_date() {
     let mut cluster = Cluster::prepare(2, &["--appendfsync", "everysec", "--replicas", "2", "--groups", "1"]);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return;
-    };
+    let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     for node in &mut cluster.nodes {
         shim.load_into(node);
         node.set_environment("KVORUM_TEST_BOOT_ID", "before");
@@ -233,10 +230,7 @@ fn a_leader_that_went_on_brings_a_follower_that_has_lost_writes_up_to_date() {
 /// Counts up on a node whose machine then loses power, for so long; when each number was acknowledged, and the number found afterwards.
 fn count_until_power_is_lost(appendfsync: &str, counts_for: Duration) -> Option<(Vec<Instant>, usize)> {
     let mut cluster = Cluster::prepare(1, &["--appendfsync", appendfsync]);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return None;
-    };
+    let shim = Shim::build(cluster.directory(), "control")?;
     let node = &mut cluster.nodes[0];
     shim.load_into(node);
     node.set_environment("KVORUM_TEST_BOOT_ID", "before");

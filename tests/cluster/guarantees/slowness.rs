@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::harness::shim::Shim;
-use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually, skip};
 
 /// Longer than a request waits for a leader or for an outcome during an outage.
 const LONG_WORK: Duration = Duration::from_secs(7);
@@ -33,7 +33,7 @@ impl Drop for LongWork {
 
 fn start_with_failpoints(count: usize, flags: &[&str]) -> Option<Cluster> {
     if !cfg!(debug_assertions) {
-        println!("skipped: only builds with debug assertions have failpoints");
+        skip("a build with debug assertions, for its failpoints");
         return None;
     }
     let mut cluster = Cluster::prepare(count, flags);
@@ -138,10 +138,7 @@ fn requests_wait_for_a_new_leader_that_has_much_to_apply() {
 fn check_reads_go_on(read_mode: &str, slow: &[usize]) {
     let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--read-mode", read_mode]].concat());
     let shims = ["a", "b", "c"].iter().map(|name| Shim::build(cluster.directory(), name));
-    let Some(shims) = shims.collect::<Option<Vec<_>>>() else {
-        println!("skipped: there is no C compiler");
-        return;
-    };
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return };
     shims.iter().zip(&mut cluster.nodes).for_each(|(shim, node)| shim.load_into(node));
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

@@ -7,7 +7,7 @@ use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{receive, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually};
+use crate::harness::{Cluster, Connection, Node, encode, eventually, skip};
 
 pub(super) const WAIT: Duration = Duration::from_secs(120);
 pub(super) const NO_MEMORY: &str = "OOM command not allowed when it may need more memory than a node has left.";
@@ -103,7 +103,7 @@ fn a_full_store_refuses_connections_without_room_and_a_cache_evicts_for_them() {
     if maximum.is_some_and(|count| count < 8000)
         || setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_err()
     {
-        return println!("SKIPPED: this test needs 8000 open files");
+        return skip("a limit of 8000 open files");
     }
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];

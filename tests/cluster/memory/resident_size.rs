@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually, holds_within};
+use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually, holds_within, skip};
 
 const MB: u64 = 1 << 20;
 const WAIT: Duration = Duration::from_secs(90);
@@ -62,7 +62,7 @@ fn a_node_splits_its_huge_pages_as_it_fills() {
     let huge_bytes = || proc_bytes(node, "smaps_rollup", "AnonHugePages:");
     fill(&mut connection, 0..60_000, 1000);
     if !holds_within(Duration::from_secs(10), || huge_bytes() >= 24 * MB) {
-        return println!("this system gives no huge pages");
+        return skip("transparent huge pages");
     }
     let mut is_stored =
         |number| connection.call(&["SET", &format!("large:{number}"), &value(number, 60_000)]).unwrap().text() == "OK";

@@ -12,7 +12,7 @@ use crate::harness::requests::{check, connect, say};
 use crate::harness::shim::{DirectFault, Shim};
 use crate::harness::spilling::{DIRECTORY, figure, let_spill, prepare_cold, start_cold, wait_until_cold};
 use crate::harness::transfer::keys_in;
-use crate::harness::{Cluster, KVORUM, LIMIT, Node, WAIT, eventually};
+use crate::harness::{Cluster, KVORUM, LIMIT, Node, WAIT, eventually, skip};
 
 const LIMIT_MIB: u64 = 128;
 const VALUE_BYTES: usize = 100_000;
@@ -156,7 +156,7 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
     check_values(node, 0..3000);
     check_within_limit(node);
     if !node.cgroup.as_ref().is_some_and(Cgroup::is_real) {
-        return println!("no memory cgroup can be made, so an offline backup cannot be limited");
+        return skip("a memory cgroup, to limit an offline backup");
     }
     node.stop();
     let (directory, name) = (node.directory.display().to_string(), file.display().to_string());
@@ -171,7 +171,7 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
 #[test]
 fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
     let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
-    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return println!("SKIPPED: no C compiler") };
+    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return };
     shim.load_into(&mut cluster.nodes[0]);
     let node = start(&mut cluster);
     assert_eq!(store(node, 0..1000), None);
@@ -197,7 +197,7 @@ fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
     let flags = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru"];
     let mut cluster = Cluster::prepare(3, &[PLAIN, &AT_EASE, &flags].concat());
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
-    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return println!("SKIPPED: no C compiler") };
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return };
     for (shim, node) in shims.iter().zip(&mut cluster.nodes) {
         node.cgroup = Some(Cgroup::new(LIMIT_MIB));
         let_spill(node, "1gb");
@@ -220,7 +220,7 @@ fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
 fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
     let Some(mut cluster) = prepare_cold(3, &[PLAIN, &AT_EASE].concat()) else { return };
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
-    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return println!("SKIPPED: no C compiler") };
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return };
     shims.iter().zip(&mut cluster.nodes).for_each(|(shim, node)| shim.load_into(node));
     assert_eq!(store(start(&mut cluster), 0..3), None);
     let faults = [
@@ -246,7 +246,7 @@ fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
 #[test]
 fn a_directory_that_cannot_spill_is_refused_at_the_start() {
     let mut cluster = prepare("1gb", &[]);
-    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return println!("SKIPPED: no C compiler") };
+    let Some(shim) = Shim::build(cluster.directory(), "shim") else { return };
     let node = &mut cluster.nodes[0];
     shim.load_into(node);
     shim.set_direct_fault(DirectFault::Unsupported);

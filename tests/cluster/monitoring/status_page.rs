@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::harness::http_client::get;
 use crate::harness::proxies::start_proxy;
 use crate::harness::requests::say;
-use crate::harness::{Cluster, Node, WAIT, eventually};
+use crate::harness::{Cluster, Node, WAIT, eventually, skip};
 
 const DRIVE_WAIT: Duration = Duration::from_secs(600);
 
@@ -23,8 +23,7 @@ fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/status_page");
     let programs = find_program("node").zip(find_program("chromium"));
     let Some((node_js, chromium)) = programs.filter(|_| folder.join("node_modules").exists()) else {
-        println!("skipped: needs `node`, `chromium` and `npm ci --prefix tests/status_page`");
-        return;
+        return skip("`node`, `chromium` and `npm ci --prefix tests/status_page`");
     };
     let cluster = Cluster::start(3, &[]);
     let describe = |node: &Node| json!({ "address": node.address(), "url": format!("http://127.0.0.1:{}/", node.port + 1000), "pid": node.pid() });

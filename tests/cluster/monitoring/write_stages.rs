@@ -94,7 +94,7 @@ fn write_until_spike(leader: &Node, event: &str) {
 fn slow_disks_show_as_peers_or_as_sync_and_forwarded_writes_count_at_the_leader() {
     let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--latency-monitor-threshold", "100"]].concat());
     let shims: Option<Vec<Shim>> = ["a", "b", "c"].iter().map(|name| Shim::build(cluster.directory(), name)).collect();
-    let Some(shims) = shims else { return println!("skipped: there is no C compiler") };
+    let Some(shims) = shims else { return };
     for (shim, node) in shims.iter().zip(&mut cluster.nodes) {
         shim.load_into(node);
         node.start();

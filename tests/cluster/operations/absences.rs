@@ -128,10 +128,7 @@ fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_o
 
 /// What makes that node's disk hang.
 fn start_with_disk_of(node: usize, cluster: &mut Cluster) -> Option<Shim> {
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return None;
-    };
+    let shim = Shim::build(cluster.directory(), "control")?;
     shim.load_into(&mut cluster.nodes[node]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
@@ -156,10 +153,7 @@ fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
 fn a_learner_whose_disk_hangs_gets_no_vote() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return;
-    };
+    let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     let hung = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &flags[..]].concat());
     shim.load_into(&mut cluster.nodes[hung]);

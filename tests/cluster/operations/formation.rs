@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::harness::{Cluster, ClusterClient, Connection, Node, eventually};
+use crate::harness::{Cluster, ClusterClient, Connection, Node, eventually, skip};
 
 #[test]
 fn nodes_form_a_cluster_in_any_start_order() {
@@ -266,8 +266,7 @@ fn own_address() -> Option<Ipv4Addr> {
 #[test]
 fn nodes_in_protected_mode_find_each_other_and_serve_nobody_else_elsewhere() {
     let Some(own) = own_address() else {
-        println!("skipped: this machine has no address but its loopback's");
-        return;
+        return skip("an IPv4 address besides the loopback's");
     };
     let mut cluster = Cluster::prepare(3, &["--bind", &format!("{own},127.0.0.1")]);
     let list: Vec<String> = cluster.ports().iter().map(|port| format!("{own}:{port}")).collect();

@@ -27,11 +27,7 @@ fn start(nodes: usize, disk_free_min: &str) -> Option<(Cluster, Vec<Disk>)> {
 
 fn start_with(nodes: usize, size: &str, flags: &[&str]) -> Option<(Cluster, Vec<Disk>)> {
     let mut cluster = Cluster::prepare(nodes, flags);
-    let disks: Option<Vec<Disk>> = cluster.nodes.iter().map(|node| Disk::mount(&node.directory, size)).collect();
-    let Some(disks) = disks else {
-        println!("skipped: mounting is not allowed here");
-        return None;
-    };
+    let disks = cluster.nodes.iter().map(|node| Disk::mount(&node.directory, size)).collect::<Option<Vec<_>>>()?;
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     Some((cluster, disks))
@@ -335,10 +331,7 @@ fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
     let mut cluster = Cluster::start(3, &flags);
     let (member, leaving) = (cluster.nodes[0].address().to_string(), cluster.nodes[2].address().to_string());
     let added = cluster.add(&[&flags[..], &["--join", &member]].concat());
-    let Some(disk) = Disk::mount(&cluster.nodes[added].directory, "120m") else {
-        println!("skipped: mounting is not allowed here");
-        return;
-    };
+    let Some(disk) = Disk::mount(&cluster.nodes[added].directory, "120m") else { return };
     disk.fill_with(95 << 20);
     let mut client = cluster.client();
     for key in 0..80 {

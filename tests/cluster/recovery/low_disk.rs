@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::harness::{Cluster, Node, Reply, eventually};
+use crate::harness::{Cluster, Node, Reply, eventually, skip};
 
 #[test]
 fn a_new_cluster_that_is_short_of_space_answers_reads_once_it_is_ready_and_refuses_writes() {
@@ -10,7 +10,7 @@ fn a_new_cluster_that_is_short_of_space_answers_reads_once_it_is_ready_and_refus
         let mut cluster = Cluster::prepare(count, &["--disk-free-min", "1024gb"]);
         let disk = rustix::fs::statvfs(cluster.directory()).expect("the directory is there");
         if disk.f_bavail * disk.f_frsize >= 1 << 40 {
-            return println!("skipped: this disk has more free space than --disk-free-min can ask for");
+            return skip("a temporary directory with less free space than --disk-free-min can ask for");
         }
         cluster.nodes.iter_mut().for_each(Node::start);
         for node in &cluster.nodes {

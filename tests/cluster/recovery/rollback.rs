@@ -144,10 +144,7 @@ fn a_restored_node_that_a_quorum_needs_waits_until_the_operator_accepts_the_loss
 /// Starts the nodes with a disk under the last one that can be made to hang.
 fn start_with_shim(count: usize) -> Option<(Cluster, Shim)> {
     let mut cluster = Cluster::prepare(count, &[]);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: there is no C compiler");
-        return None;
-    };
+    let shim = Shim::build(cluster.directory(), "control")?;
     shim.load_into(&mut cluster.nodes[count - 1]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use crate::harness::launch::{kvorum, outcome};
 use crate::harness::tls::{Authority, Site};
-use crate::harness::{Cluster, LONG_WAIT, eventually};
+use crate::harness::{Cluster, LONG_WAIT, eventually, skip};
 
 #[test]
 fn a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arranged() {
@@ -75,7 +75,7 @@ fn what_openssl_makes_is_served_or_refused_with_advice() {
     openssl("req -new -key tls.key -subj /CN=localhost -out tls.csr");
     openssl("x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -set_serial 1 -out tls.crt");
     if !openssl("x509 -in tls.crt -text").contains("Version: 1") {
-        return println!("SKIPPED: no openssl is installed that makes certificates of version 1");
+        return skip("an `openssl` that makes certificates of version 1");
     }
     let mut cluster = Cluster::prepare(1, &[]);
     let node = &mut cluster.nodes[0];
