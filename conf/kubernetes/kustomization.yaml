@@ -8,7 +8,7 @@ kind: Kustomization
 images:
   - name: kvorum
     newName: kvorum
-    newTag: 0.5.0
+    newTag: 0.6.0
 
 resources:
   - statefulset.yaml
