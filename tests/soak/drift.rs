@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::events::Event;
 use super::load::{Policy, VALUE_BYTES_MAX};
 use super::site::{FILL_BYTES, NODE_COUNT, Site, variable};
-use crate::harness::every_type;
 use crate::harness::length::ByLength;
 use crate::harness::random::Random;
+use crate::harness::{every_type, spilling};
 
 const VALUE_BYTES: [usize; 7] = [100, 1000, 10_000, VALUE_BYTES_MAX, 10_000, 1000, 100];
 /// Of the limit, at each size.
@@ -36,7 +36,11 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
         flags += " --spread cache:";
         events.push(Event::SplitTransactions);
     }
-    let mut site = Site::start(variable("LIMIT_MIB", 160), policy, &flags);
+    let limit_mib: u64 = variable("LIMIT_MIB", 160);
+    if variable("SPILL", false) {
+        flags = format!("{flags} --spill-max {limit_mib}mb --spill-dir {}", spilling::DIRECTORY);
+    }
+    let mut site = Site::start(limit_mib, policy, &flags);
     let mut random = Random::new(site.seed);
     every_type::prepare(site.proxy(), &mut random);
     site.write(FILL_BYTES, 100);

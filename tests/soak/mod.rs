@@ -12,6 +12,7 @@
 //! | `KVORUM_SOAK_STORAGE`, `KVORUM_SOAK_GROUPS`, `KVORUM_SOAK_LIMIT_MIB` | The cluster of `drift` |
 //! | `KVORUM_SOAK_STANDBY=true` | A standby that copies the full cluster of `drift`, and must end with equal data |
 //! | `KVORUM_SOAK_SPREAD=true` | `--spread` in `drift`: the load is at home, and huge split transactions are an event |
+//! | `KVORUM_SOAK_SPILL=true` | The nodes of `drift`, and their standby, may spill as much as their memory limit |
 
 mod cases;
 mod drift;
