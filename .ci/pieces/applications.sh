@@ -1,0 +1,24 @@
+# The piece that runs real applications, and the deployment files.
+
+pages="docs/use/search.md docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
+
+check_applications() {
+  install_applications
+  install_search_libraries
+  install_deployment_programs
+  build_checked
+  # These checks look at times, and an fsync behind gigabytes of compiler output takes half a second.
+  sync
+
+  step "applications"
+  tests/applications/run --kvorum "$target/checked/kvorum" --python "$applications/bin/python" \
+    --search-python "$search_libraries/bin/python" --no-skips
+
+  step "the benchmark of applications runs"
+  KVORUM_ELECTION_TIMEOUT_MIN_MS=1000 KVORUM_ELECTION_TIMEOUT_MAX_MS=2000 bench/applications/run \
+    --kvorum "$target/checked/kvorum" --systems proxy --networks delayed --rounds 1 --seconds 0.1 \
+    --loads web,bullmq-add,celery,django,locks,queue,script,set,get >/dev/null
+
+  step "deployment files"
+  PATH="$deployment/bin:$PATH" "$venv/bin/python" tests/deployment/run --kvorum "$target/checked/kvorum"
+}

@@ -1,0 +1,56 @@
+# The pieces that compare this build with earlier releases, and with a build for another processor.
+
+# The commit of each earlier release. The packages are upgraded from the last one.
+declare -A RELEASES=([0.1]=9c42c5a [0.2]=d222bce [0.3]=b87c4d1 [0.4]=f4992b13 [0.5]=419a4c84)
+mapfile -t VERSIONS < <(printf '%s\n' "${!RELEASES[@]}" | sort -V)
+
+piece public-api .ci/public-api
+for version in "${VERSIONS[@]}"; do
+  pages=docs/use/recipes.md piece "upgrades-$version" check_upgrades "$version"
+done
+piece arm check_arm
+
+# Usage: build_earlier VERSION; builds target/release-VERSION/kvorum, with assertions. The releases share their
+# dependencies, and take the settings that make a build quick.
+build_earlier() {
+  local tree="$target/release-$1"
+  [ ! -x "$tree/kvorum" ] || return 0
+  step "release $1"
+  mkdir -p "$tree"
+  git archive "${RELEASES[$1]}" | tar -x -C "$tree"
+  # Otherwise cargo takes the folder for a forgotten member of this workspace.
+  grep -q '^\[workspace\]' "$tree/Cargo.toml" || printf '\n[workspace]\n' >>"$tree/Cargo.toml"
+  CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_CODEGEN_UNITS=2 \
+    cargo build --quiet --locked --manifest-path "$tree/Cargo.toml" --target-dir "$target/releases"
+  cp "$target/releases/debug/kvorum" "$tree/kvorum"
+}
+
+# Usage: check_upgrades VERSION; this build stands in for the other releases, which have pieces of their own.
+check_upgrades() {
+  local previous="$target/release-$1/kvorum" filters=(upgrades:: level_3) other
+  build_earlier "$1"
+  export "KVORUM_RELEASE_${1/./_}=$previous"
+  # The other tests that name release 0.1 are written for its stand-in.
+  [ "$1" = 0.1 ] || filters+=("release_${1/./_}")
+  for other in "${VERSIONS[@]}"; do
+    [ "$other" = "$1" ] || filters+=(--skip "nodes_of_release_${other/./_}_")
+  done
+
+  step "rolling upgrades from release $1"
+  main_tests --nocapture "${filters[@]}"
+
+  step "client checks, with that upgrade under load"
+  tests/clients/run --kvorum "$target/checked/kvorum" --python "$venv/bin/python" --previous "$previous"
+}
+
+check_arm() {
+  local program
+  step "the tests for another processor, with a stand-in that has other key hashes"
+  .ci/test --suite main an_arm_node_
+
+  step "an ARM build under QEMU: the transcripts, and a cluster with two other nodes"
+  need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu libc6-dev-arm64-cross --no-install-recommends
+  need qemu-aarch64 qemu-user --no-install-recommends
+  program="$(tests/build-arm)"
+  KVORUM_ARM="$program" main_tests --test-threads=1 an_arm_node_
+}

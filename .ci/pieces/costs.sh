@@ -1,0 +1,45 @@
+# The pieces that bound what commands cost: instruction counts, and the sweeps for memory and stalls.
+
+# Regular expressions for the families of bench/sweep that each piece runs. The piece `others` runs all other families.
+declare -A WRITE_FAMILIES=([keys]='cold|keys|split' [hashes]='string|hash|set|zset' [lists]='list|stream')
+declare -A READ_FAMILIES=([keys]='cold|keys|split')
+
+piece instructions check_instructions
+piece load-generator check_load_generator
+for layout in plain spread; do
+  for families in keys hashes lists others; do
+    piece "sweep-writes-$layout-$families" check_sweep writes "$layout" "$families"
+  done
+  for families in keys others; do
+    piece "sweep-stalls-$layout-$families" check_sweep stalls "$layout" "$families"
+  done
+done
+
+check_instructions() {
+  step "instruction counts"
+  need valgrind valgrind
+  bench/instructions
+
+  step "hand-overs of a commit"
+  build_release
+  python3 bench/hand_overs.py --kvorum "$target/release/kvorum"
+}
+
+check_load_generator() {
+  local crate
+  step "load generator and floor"
+  # They are workspaces of their own, which `cargo test` does not see.
+  cargo clippy --all-targets --quiet --manifest-path bench/floor/Cargo.toml --target-dir "$target/load" -- -D warnings
+  for crate in load floor; do cargo test --quiet --manifest-path "bench/$crate/Cargo.toml" --target-dir "$target/load"; done
+}
+
+# Usage: check_sweep writes|stalls plain|spread FAMILIES
+check_sweep() {
+  local script=bench/sweep/run named=("${WRITE_FAMILIES[@]}") own="${WRITE_FAMILIES[$3]:-}" only flags=(--standby)
+  [ "$1" = writes ] || { script=bench/sweep/stalls named=("${READ_FAMILIES[@]}") own="${READ_FAMILIES[$3]:-}"; }
+  [ "$2" = plain ] || flags+=(--spread)
+  if [ -n "$own" ]; then only="^($own) "; else only="^(?!($(IFS='|' && echo "${named[*]}")) )"; fi
+  build_release
+  step "$script ${flags[*]} --only '$only'"
+  "$script" "${flags[@]}" --only "$only" --kvorum "$target/release/kvorum"
+}
