@@ -22,7 +22,12 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install 1.95 --profile minimal
-      - run: cargo +1.95 test --locked --no-fail-fast
+      - name: Run the tests of every tier
+        # Without CI=true, so that tests which need root or another server are skipped. `.ci/long` runs those.
+        run: |
+          unset CI
+          cargo +1.95 test --locked --profile checked --no-fail-fast --tests -- --include-ignored
+          cargo +1.95 test --locked --profile checked --doc
 
   packages:
     needs: tests
@@ -65,7 +70,7 @@ jobs:
           name: packages-${{ matrix.runner }}
           path: packages
       - name: Build the image around the packages' binary
-        # A build context with the name of the Dockerfile's first stage takes that stage's place.
+        # A build context with the name of the Dockerfile's stage `build` takes that stage's place.
         run: |
           version="${GITHUB_REF_NAME#v}"
           mkdir -p built/source/target/dist
