@@ -4,19 +4,31 @@
 #   docker build -t kvorum .
 #   docker run -p 6379:6379 -e KVORUM_REQUIREPASS=secret -v kvorum-data:/data kvorum
 
+# The workspace with empty crates. It changes only with the manifests and the build of Lua.
+FROM rust:1.95-trixie AS outline
+WORKDIR /source
+COPY Cargo.toml Cargo.lock ./
+COPY bench/micro bench/micro
+COPY crates crates
+COPY src src
+RUN find . -type f ! -name 'Cargo.*' ! -name lib.rs ! -name main.rs ! -path ./crates/script/build.rs \
+        ! -path './crates/script/patches/*' -delete \
+    && find . -type d -empty -delete \
+    && find . -name lib.rs -exec truncate -s 0 {} + -o -name main.rs -exec truncate -s 0 {} +
+
 FROM rust:1.95-trixie AS build
 # For licences.py.
 RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source
 # Dependencies get a layer of their own, which a change to the source does not rebuild.
-COPY Cargo.toml Cargo.lock build.rs ./
-COPY patches patches
-RUN mkdir src && touch src/lib.rs && cargo build --profile dist --locked --lib
+COPY --from=outline /source ./
+RUN cargo build --profile dist --locked --package kvorum --lib
 COPY conf/package/licences.py ./
 RUN python3 licences.py >third-party-licences
+COPY crates crates
 COPY src src
-# Copied files keep their times, so cargo would take the empty library for the newer one.
-RUN touch src/lib.rs && cargo build --profile dist --locked
+# Copied files keep their times, so cargo would take the empty libraries for the newer ones.
+RUN touch src/lib.rs crates/*/src/lib.rs && cargo build --profile dist --locked --package kvorum
 
 FROM debian:trixie-slim
 # The public certificate authorities, for rediss:// sources, and rclone, for `kvorum backup --upload`.

@@ -25,9 +25,10 @@ def cargo(*words: str) -> str:
 
 def included_crates() -> list[dict[str, Any]]:
     # Unlike `cargo metadata`, `cargo tree` leaves out what only tests, macros and unused features need.
-    tree = cargo("tree", "--edges", "normal,no-proc-macro", "--prefix", "none")
+    tree = cargo("tree", "--package", "kvorum", "--edges", "normal,no-proc-macro", "--prefix", "none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     packages = json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", "host-tuple"))["packages"]
+    # The workspace's own crates have no source.
     crates = [crate for crate in packages if crate["source"]]
     return [crate for crate in crates if (crate["name"], f"v{crate['version']}") in linked or crate["name"] == LUA]
 
