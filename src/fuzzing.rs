@@ -5,19 +5,18 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-
-use crate::clock::Timestamp;
-use crate::command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
-use crate::group::fuzzing::contents;
-pub use crate::group::fuzzing::snapshot;
-use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::cuckoo::{self, CuckooFilter, Fingerprint};
-use crate::keyspace::{Applied, Collection, HashSecret, Keyspace, MemberHasher, Position, SlotState, Time, ValueType};
-use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-pub use crate::raft::fuzz_messages as messages;
-pub use crate::raft::log::fuzzing::log;
-pub use crate::script::fuzzing::{cjson, cmsgpack, structs};
-use crate::slot::Slot;
+use kvorum_command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
+use kvorum_group::fuzzing::contents;
+pub use kvorum_group::fuzzing::snapshot;
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::cuckoo::{self, CuckooFilter, Fingerprint};
+use kvorum_keyspace::{Applied, Collection, HashSecret, Keyspace, MemberHasher, Position, SlotState, Time, ValueType};
+use kvorum_protocol::slot::Slot;
+use kvorum_protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
+pub use kvorum_raft::fuzz_messages as messages;
+pub use kvorum_raft::log::fuzzing::log;
+use kvorum_runtime::clock::Timestamp;
+pub use kvorum_script::fuzzing::{cjson, cmsgpack, structs};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// What a value may grow to; SETRANGE would make 512 MB of a few bytes.
@@ -28,12 +27,12 @@ const OFFSET_MAX: i64 = 1 << 20;
 pub fn config(input: &[u8]) {
     const PASSWORD: &str = "a \"new\"\npassword";
     let Ok(text) = std::str::from_utf8(input) else { return };
-    let load = |words: &[String], text: &str| crate::config::load(words, &|_| None, &|_| Ok(text.to_owned()));
+    let load = |words: &[String], text: &str| kvorum_config::load(words, &|_| None, &|_| Ok(text.to_owned()));
     let _ = load(&text.lines().map(str::to_owned).collect::<Vec<_>>(), "");
     for name in ["kvorum.toml", "redis.conf"] {
         let words = [name.to_owned()];
         let Ok(loaded) = load(&words, text) else { continue };
-        let table = crate::config::ConfigTable::new(&loaded.config);
+        let table = kvorum_config::ConfigTable::new(&loaded.config);
         table.set(&[("requirepass", PASSWORD)]).expect("any text is a password");
         if let Ok(rewritten) = table.rewritten(text) {
             assert_eq!(load(&words, &rewritten).expect("it loaded before").config.requirepass.0, PASSWORD);
@@ -43,22 +42,22 @@ pub fn config(input: &[u8]) {
 
 /// Bytes are refused, or read as a value that survives being written and read again.
 pub fn rdb(input: &[u8]) {
-    crate::command::check_rdb_round_trip(input);
+    kvorum_keyspace::rdb::check_round_trip(input);
 }
 
 /// Bytes are refused, or read as an RDB file whose end every reader agrees on.
 pub fn rdb_file(input: &[u8]) {
-    crate::rdb::file::check_any_bytes(input);
+    kvorum_keyspace::rdb::file::check_any_bytes(input);
 }
 
 /// A path and a document are refused, or give the same matches in both stored forms.
 pub fn json(input: &[u8]) {
-    crate::command::check_json(input);
+    kvorum_command::check_json(input);
 }
 
 /// Lines are refused, or are an index's definition that survives being stored, or a search that runs.
 pub fn query(input: &[u8]) {
-    crate::search::check_query(input);
+    kvorum_search::check_query(input);
 }
 
 /// Bytes are refused, or are the header of a Bloom filter that keeps what it is given.
@@ -85,24 +84,24 @@ pub fn cuckoo(input: &[u8]) {
 
 /// A line is refused, or is a filter of time series that runs on any labels.
 pub fn label_filter(input: &[u8]) {
-    crate::command::check_label_filter(input);
+    kvorum_command::check_label_filter(input);
 }
 
 /// A line is refused, or is a filter of VSIM that runs on any attributes.
 pub fn vector_filter(input: &[u8]) {
-    crate::command::check_vector_filter(input);
+    kvorum_command::check_vector_filter(input);
 }
 
 /// Bytes are refused, or read as the same commands of a followed Redis wherever they are cut or resumed.
 pub fn redis_stream(input: &[u8]) {
-    crate::transfer::check_any_stream(input);
+    kvorum_transfer::check_any_stream(input);
 }
 
 /// Bytes are refused, or give users that survive being stored and saved: as rules with one word to a line, and as an
 /// ACL file.
 pub fn acl(input: &[u8]) {
-    crate::acl::check_rules(input);
-    crate::acl::check_file(input);
+    kvorum_command::acl::check_rules(input);
+    kvorum_command::acl::check_file(input);
 }
 
 /// Bytes are refused, or read as HTTP requests whose responses are safe for a browser.
@@ -112,7 +111,7 @@ pub fn http(input: &[u8]) {
 
 /// Bytes are refused, or are an expression of FT.AGGREGATE that can be evaluated within its limits.
 pub fn expression(input: &[u8]) {
-    crate::search::check_expression(input);
+    kvorum_search::check_expression(input);
 }
 
 thread_local! {

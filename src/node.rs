@@ -64,30 +64,30 @@ mod users;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use assembly::{Ground, formation_config, start_replication};
+use assembly::{host_towards, warn_of_loopback};
+use cluster_flags::ClusterFlags;
+pub use error::NodeError;
+use kvorum_config::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
+use kvorum_config::{Config, ConfigTable, LoadedConfig, Storage};
+use kvorum_control::bootstrap::FormationConfig;
+use kvorum_control::rebalance;
+use kvorum_control::standby::{Site, dial_by_tcp};
+use kvorum_raft::RealDisk;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::metrics::Rendered;
+use kvorum_runtime::platform;
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_runtime::workers::Workers;
+use kvorum_server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use opening::{check_settings, find_unless_stopped, open_log, open_unless_stopped};
+use stopping::{RunningNode, wait_for_end};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::serving::Serving;
-use crate::bootstrap::FormationConfig;
-use crate::clock::until_tick;
-use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
-use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
-use crate::metrics::Rendered;
-use crate::raft::{self, RealDisk};
-use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
-use crate::standby::{Site, dial_by_tcp};
-use crate::task::{self, Spawn};
 use crate::web::{Health, keep_metrics, responder, serve_pages, watch_health};
-use crate::workers::Workers;
-use crate::{platform, rebalance};
-
-pub use assembly::{Ground, formation_config, start_replication};
-use assembly::{host_towards, warn_of_loopback};
-use cluster_flags::ClusterFlags;
-pub use error::NodeError;
-use opening::{check_settings, find_unless_stopped, open_log, open_unless_stopped};
-use stopping::{RunningNode, wait_for_end};
 
 /// Reasons to stop that wait to be heard.
 const FAILURES_MAX: usize = 16;
@@ -107,7 +107,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     platform::restore_process_name();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     surroundings::settle(&mut loaded)?;
-    let rendered = crate::metrics::install();
+    let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = if loaded.config.is_proxy {
@@ -217,7 +217,7 @@ async fn serve(
 }
 
 /// The steps that need the data directory locked, and come before the node talks to any other.
-async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Result<Service, NodeError> {
+async fn begin_service(loaded: &LoadedConfig, record: &kvorum_raft::NodeRecord) -> Result<Service, NodeError> {
     let config = &loaded.config;
     password::check(loaded, record).await?;
     spilling::open_directory(config)?;
@@ -252,7 +252,7 @@ fn start_reporting(
 ) {
     background.start(watch_health(shared.clone(), health));
     background.start(keep_metrics(rendered, shared.clone()));
-    background.start(crate::server::record_traffic(shared.clone()));
+    background.start(kvorum_server::record_traffic(shared.clone()));
     background.start(follow_log_level(shared.parameters.clone(), logs));
 }
 
@@ -269,7 +269,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     if replication.replicas.topology().storage() == Storage::Disk {
         background.start(replication.members.clone().watch_ended_groups());
         background.start(history::keep_history(shared.clone()));
-        background.start(raft::watch_space(
+        background.start(kvorum_raft::watch_space(
             replication.replicas.space().clone(),
             config.data_dir.clone(),
             config.disk_free_min.0,
@@ -284,11 +284,11 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(end_moved_subscriptions(shared.clone()));
     background.start(meeting::answer(shared.clone()));
     background.start(notify_clients(shared.clone()));
-    background.start(crate::server::run_saves(shared.clone()));
-    background.start(crate::transfer::keep_link(shared.clone()));
+    background.start(kvorum_server::run_saves(shared.clone()));
+    background.start(kvorum_transfer::keep_link(shared.clone()));
     background.start(replication.settings.clone().keep_cursors());
     background.start(Site::new(replication.clone(), config, dial_by_tcp(config)).supervise());
-    background.start(crate::server::answer_peers(shared.clone()));
+    background.start(kvorum_server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.start(replication.members.clone().record_mode(is_plain));
     background.start(replication.settings.clone().record_zone());

@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods, reason = "the library's own spawns are private")]
 
 mod cluster;
-mod code_size;
 mod command_line;
 mod differential;
 mod docs;

@@ -12,20 +12,19 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use redis_protocol::resp2;
-use redis_protocol::resp2::types::BorrowedFrame;
-use rustix::time::{ClockId, clock_gettime};
-
-use kvorum::clock::Timestamp;
-use kvorum::cluster::{
+use kvorum_command::op::{self, EntryFacts, Op};
+use kvorum_command::{OpRuns, ReadOutcome, Run, key_slot_of, table};
+use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time, WARMED_AT_ONCE};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::{Args, OwnedArgs, Protocol, ReadLimits, Reply, RequestReader, Requests, encode_command};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{
     ClusterId, Founder, FoundingPlan, GroupId, Hints, Intent, NodeId, NodeInfo, PlanSeed, Route, RouteTable,
     WantedSettings,
 };
-use kvorum::command::op::{self, EntryFacts, Op};
-use kvorum::command::{OpRuns, ReadOutcome, Run, key_slot_of, table};
-use kvorum::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time, WARMED_AT_ONCE};
-use kvorum::protocol::{Args, OwnedArgs, Protocol, ReadLimits, Reply, RequestReader, Requests, encode_command};
-use kvorum::slot::{KeySlot, Slot};
+use redis_protocol::resp2;
+use redis_protocol::resp2::types::BorrowedFrame;
+use rustix::time::{ClockId, clock_gettime};
 
 struct Case {
     name: &'static str,

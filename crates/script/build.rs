@@ -12,7 +12,8 @@ fn main() {
     unsafe {
         std::env::set_var("CFLAGS", flags);
     }
-    let lua = lua_src::Build::new().build(lua_src::Lua51);
+    // Also in an unoptimised build, whose larger stack frames would overflow before Lua notices an endless recursion.
+    let lua = lua_src::Build::new().opt_level("2").build(lua_src::Lua51);
     println!("cargo::rustc-link-search=native={}", lua.lib_dir().display());
     for library in lua.libs() {
         // The linker meets this crate before mlua, and would drop the parts of Lua that only mlua calls.

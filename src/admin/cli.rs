@@ -10,19 +10,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use kvorum_config::daemon::start_in_background;
+use kvorum_config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
+use kvorum_control::bootstrap::power_loss;
+use kvorum_control::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
+use kvorum_transfer::client::{Access, AccessError, AccessFlags, check_health};
+use kvorum_transfer::{BackupFlags, ImportFlags, MigrateFlags};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::standby::{FollowFlags, PromoteFlags, Side};
 use super::{local, moving, reset_groups};
 use crate::admin::cluster_status::cluster_status;
-use crate::bootstrap::power_loss;
-use crate::client::{Access, AccessError, AccessFlags, check_health};
-use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
-use crate::daemon::start_in_background;
-use crate::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use crate::node::NodeError;
-use crate::transfer::{self, BackupFlags, ImportFlags, MigrateFlags};
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
 const WRONG_USAGE: u8 = 2;
@@ -306,7 +306,7 @@ struct SetGroupsFlags {
     node: NodeFlags,
     /// 1 to 1024, or auto for one group per node.
     #[arg(value_name = "COUNT")]
-    count: crate::cluster::GroupCount,
+    count: kvorum_topology::GroupCount,
 }
 
 #[derive(Debug, Args)]
@@ -390,15 +390,15 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
             Err(error) => wrong_usage(&error),
         },
         Command::Migrate(flags) => match flags.access.resolve() {
-            Ok(access) => told(transfer::migrate(&flags, &access)),
+            Ok(access) => told(kvorum_transfer::migrate(&flags, &access)),
             Err(error) => wrong_usage(&error),
         },
         Command::Import(flags) => match flags.access.resolve() {
-            Ok(access) => told(transfer::import(&flags, &access)),
+            Ok(access) => told(kvorum_transfer::import(&flags, &access)),
             Err(error) => wrong_usage(&error),
         },
         Command::Backup(flags) => match flags.access.resolve() {
-            Ok(access) => told(transfer::backup(&flags, &access)),
+            Ok(access) => told(kvorum_transfer::backup(&flags, &access)),
             Err(error) => wrong_usage(&error),
         },
         Command::Health(flags) => match health_target(flags) {
@@ -415,7 +415,7 @@ fn health_target(HealthFlags { node, access }: HealthFlags) -> Result<(HostPort,
     let config = settings_without_flags()?.config;
     if config.is_socket_only() {
         let advice = "this tool needs a TCP port; with port 0, use `redis-cli -s SOCKET ping` or set http-port";
-        return Err(crate::config::ConfigError::Combination(advice.to_owned()).into());
+        return Err(kvorum_config::ConfigError::Combination(advice.to_owned()).into());
     }
     let node = HostPort { host: config.local_host().to_string(), port: config.port };
     Ok((node, access.resolve_with(&config)?))
@@ -425,7 +425,7 @@ fn print_completions(shell: clap_complete::Shell) -> ExitCode {
     // Into memory first, because the generator panics if it cannot write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "kvorum", &mut script);
-    crate::client::say(String::from_utf8_lossy(&script).trim_end());
+    kvorum_transfer::client::say(String::from_utf8_lossy(&script).trim_end());
     ExitCode::SUCCESS
 }
 
@@ -446,7 +446,7 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
     match command {
         ClusterCommand::Status(StatusFlags { node, json }) => cluster_status(&node.node, access, json),
         ClusterCommand::Events(StatusFlags { node, json }) => operate::events(&members(node), json),
-        ClusterCommand::RecordBackup(flags) => transfer::record_backup(&flags.node, access)
+        ClusterCommand::RecordBackup(flags) => kvorum_transfer::record_backup(&flags.node, access)
             .map(|()| "Recorded the time of the backup.\n".to_owned())
             .map_err(|error| error.to_string()),
         ClusterCommand::AddNode(AddNodeFlags { node, address }) => operate::add_node(members(node), &address),

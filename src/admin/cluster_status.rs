@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::client::{Access, Connection};
-use crate::cluster::ClusterStatus;
-use crate::config::HostPort;
+use kvorum_config::HostPort;
+use kvorum_topology::ClusterStatus;
+use kvorum_transfer::client::{Access, Connection};
+
 use crate::web::{Verdict, table};
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);

@@ -11,6 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use kvorum_config::daemon::{shutdown_signal, stopped};
+use kvorum_config::tls::IdentityFiles;
+use kvorum_config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_proxy};
+use kvorum_control::files::{load_proxy_settings, load_settings};
+use kvorum_runtime::platform;
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_transfer::client::{Access, AccessError, AccessFlags, check_started};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
@@ -18,13 +25,6 @@ use tokio::task::JoinSet;
 
 use super::cli::LocalFlags;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
-use crate::client::{Access, AccessError, AccessFlags, check_started};
-use crate::config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_proxy};
-use crate::daemon::{shutdown_signal, stopped};
-use crate::files::{load_proxy_settings, load_settings};
-use crate::platform;
-use crate::task::{self, Spawn};
-use crate::tls::IdentityFiles;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -212,7 +212,7 @@ fn check_ports(plans: &[NodePlan]) -> Result<(), LocalError> {
 fn spawn_node(plan: &NodePlan) -> Result<(Child, File), LocalError> {
     let in_log = |source| LocalError::Directory { path: plan.log.clone(), source };
     let log = File::options().create(true).append(true).open(&plan.log).map_err(in_log)?;
-    let program = crate::platform::own_program().map_err(LocalError::Spawn)?;
+    let program = kvorum_runtime::platform::own_program().map_err(LocalError::Spawn)?;
     let child = Command::from(program)
         .arg(plan.subcommand())
         .args(&plan.flags)

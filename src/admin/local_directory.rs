@@ -7,8 +7,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::cluster::{NodeId, Topology};
-use crate::raft::{Membership, NodeFile};
+use kvorum_raft::{Membership, NodeFile};
+use kvorum_topology::{NodeId, Topology};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DirectoryError {
@@ -89,8 +89,9 @@ fn known_cluster(directory: &Path) -> io::Result<Option<(NodeId, Topology)>> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MetaOp, fixture_info, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MetaOp, fixture_info, fixture_node, fixture_topology};
 
     /// A directory as a cluster with ports from 7001 left it.
     fn left_behind(nodes: u16) -> tempfile::TempDir {

@@ -14,7 +14,7 @@ mod standby;
 pub use cli::{RunNode, run, run_arguments};
 
 // Earlier releases defined these here.
-pub use crate::daemon::{LogControl, init_logging, shutdown_signal};
-pub use crate::files::rewrite_config_file;
 pub use crate::node::NodeError;
 pub use crate::web::{Health, HttpPages, serve_http};
+pub use kvorum_config::daemon::{LogControl, init_logging, shutdown_signal};
+pub use kvorum_control::files::rewrite_config_file;

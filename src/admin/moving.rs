@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::client::{Access, Connection, progress};
-use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
-use crate::collections::CollectTree;
-use crate::config::HostPort;
-use crate::slot::{Slot, Slots};
+use kvorum_config::HostPort;
+use kvorum_protocol::slot::{Slot, Slots};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{ClusterStatus, GroupStatus, MoveProgress};
+use kvorum_transfer::client::{Access, Connection, progress};
+
 use crate::web::troubles;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(10);

@@ -7,12 +7,12 @@
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use kvorum_config::HostPort;
+use kvorum_control::rebalance::{Plan, REST_MAX};
+use kvorum_runtime::clock::utc;
+use kvorum_topology::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
+use kvorum_transfer::client::{Access, ClientError, Connection, progress, say};
 
-use crate::client::{Access, ClientError, Connection, progress, say};
-use crate::clock::utc;
-use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
-use crate::config::HostPort;
-use crate::rebalance::{Plan, REST_MAX};
 use crate::web::{PAUSED, group_count_text, held, hindrance};
 
 /// A proposal may have to wait for an election.
@@ -412,8 +412,9 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_control::rebalance::PlannedStep;
+
     use super::*;
-    use crate::rebalance::PlannedStep;
     use crate::web::example;
 
     #[test]

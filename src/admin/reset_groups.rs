@@ -5,13 +5,14 @@ use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use kvorum_config::HostPort;
+use kvorum_control::rebalance::LostGroups;
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{ClusterStatus, GroupId, GroupStatus, NodeState, NodeStatus};
+use kvorum_transfer::client::{Access, ClientError, Connection, say};
+
 use crate::admin::operate::{LOOK_INTERVAL, Members};
-use crate::client::{Access, ClientError, Connection, say};
-use crate::cluster::{ClusterStatus, GroupId, GroupStatus, NodeState, NodeStatus};
-use crate::collections::CollectTree;
-use crate::config::HostPort;
-use crate::rebalance::LostGroups;
-use crate::slot::{Slot, SlotSet};
 
 /// Long enough for an election, or for the meta leader to log that a node is away.
 const VERDICT_WAIT_MAX: Duration = Duration::from_secs(20);

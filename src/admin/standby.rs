@@ -6,13 +6,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_config::{HostPort, Secret};
+use kvorum_control::replication::Failure;
+use kvorum_control::standby::OrderError;
+use kvorum_runtime::clock::{Timestamp, utc};
+use kvorum_topology::{ClusterStatus, PairStatus, PromotionStep, RoleName};
+use kvorum_transfer::client::{Access, ClientError, Connection, is_confirmed, say};
 
-use crate::client::{Access, ClientError, Connection, is_confirmed, say};
-use crate::clock::{Timestamp, utc};
-use crate::cluster::{ClusterStatus, PairStatus, PromotionStep, RoleName};
-use crate::config::{HostPort, Secret};
-use crate::replication::Failure;
-use crate::standby::OrderError;
 use crate::web::pair_text;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(15);

@@ -7,29 +7,29 @@ use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use kvorum_config::tls::Tls;
+use kvorum_config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
+use kvorum_control::bootstrap::FormationConfig;
+use kvorum_control::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
+use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
+use kvorum_keyspace::HashSecret;
+use kvorum_protocol::slot::{Slot, Spread};
+use kvorum_raft::{
+    Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, restart_vote_delay,
+};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::random;
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::{
+    Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings, WantedSpread,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bootstrap::FormationConfig;
-use crate::cluster::{
-    Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings, WantedSpread,
-};
-use crate::collections::CollectTree;
-use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
-use crate::group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
-use crate::keyspace::HashSecret;
 use crate::node::NodeError;
 use crate::node::spilling::with_sweep;
-use crate::raft::{
-    self, Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, promise,
-};
-use crate::random;
-use crate::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
-use crate::slot::{Slot, Spread};
-use crate::task::Spawn;
-use crate::tls::Tls;
 
 /// Hints and questions of peers that wait for the coordinator.
 pub(super) const INBOX_MAX: usize = 1024;
@@ -160,9 +160,9 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         let inbox = Arc::new(PeerInbox { hints, questions, connections, known: is_known });
         Transport::start_within(Some(memory.ledger.clone()), wire, peers, inbox)?
     };
-    let promised = promise::renew(&config.data_dir, timers.election_max)?;
+    let promised = restart_vote_delay::renew(&config.data_dir, timers.election_max)?;
     let seed = ReplicaSeed {
-        duties: Arc::new(crate::group::PairDuties::new(config.standby_log_bytes.0)),
+        duties: Arc::new(kvorum_group::PairDuties::new(config.standby_log_bytes.0)),
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
         cycle: Arc::default(),
@@ -254,8 +254,8 @@ async fn keep_promise(directory: PathBuf, promised: Duration, timeout: Duration,
     if promised == timeout {
         return;
     }
-    tokio::time::sleep_until(started + promise::wait_after_restart(promised)).await;
-    if let Err(error) = raft::blocking(move || promise::keep(&directory, timeout)).await.flatten() {
+    tokio::time::sleep_until(started + restart_vote_delay::wait_after_restart(promised)).await;
+    if let Err(error) = kvorum_raft::blocking(move || restart_vote_delay::keep(&directory, timeout)).await.flatten() {
         tracing::warn!(%error, "the next start will wait as long as this one did before it votes");
     }
 }

@@ -5,9 +5,10 @@
 use std::io;
 use std::net::IpAddr;
 
-use crate::config::Config;
+use kvorum_config::Config;
+use kvorum_raft::replace_file;
+
 use crate::node::NodeError;
-use crate::raft::replace_file;
 
 const FILE_NAME: &str = "bind";
 

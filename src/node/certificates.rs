@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use kvorum_config::Config;
+use kvorum_config::daemon::ignore_hangups;
+use kvorum_config::tls::Tls;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_runtime::task::{Spawn, spawn_blocking};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 
-use crate::config::Config;
-use crate::daemon::ignore_hangups;
-use crate::metrics::NodeMetrics;
 use crate::node::NodeError;
-use crate::task::{Spawn, spawn_blocking};
-use crate::tls::Tls;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -11,15 +11,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kvorum_config::{ConfigTable, LoadedConfig};
+use kvorum_control::files::FlagRecord;
+use kvorum_control::replication::Replication;
+use kvorum_raft::NodeFile;
+use kvorum_runtime::random;
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
 use tokio::task::JoinSet;
-
-use crate::cluster::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
-use crate::config::{ConfigTable, LoadedConfig};
-use crate::files::FlagRecord;
-use crate::raft::{self, NodeFile};
-use crate::random;
-use crate::replication::Replication;
-use crate::task::Spawn;
 
 pub struct ClusterFlags {
     directory: PathBuf,
@@ -63,7 +62,7 @@ impl ClusterFlags {
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.
-            if let Err(error) = raft::blocking(move || record.write(&directory)).await.flatten() {
+            if let Err(error) = kvorum_raft::blocking(move || record.write(&directory)).await.flatten() {
                 tracing::warn!(%error, "cannot record this start's settings; the next start compares with older ones");
             }
         };

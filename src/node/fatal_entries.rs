@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, absolute};
 
-use crate::cluster::GroupId;
-use crate::raft::{NodeLog, Suspect};
+use kvorum_raft::{NodeLog, Suspect};
+use kvorum_topology::GroupId;
 
 pub fn report(log: &NodeLog, data_directory: &Path) {
     let mut first_indexes = BTreeMap::<GroupId, u64>::new();

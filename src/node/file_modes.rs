@@ -8,8 +8,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, absolute};
 
-use crate::bootstrap::power_loss::{LOG_DIRECTORY, SET_ASIDE};
-use crate::config::Config;
+use kvorum_config::Config;
+use kvorum_control::bootstrap::power_loss::{LOG_DIRECTORY, SET_ASIDE};
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// Others can reach a file in the directory, but cannot list it.

@@ -16,18 +16,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
+use kvorum_control::bootstrap::power_loss::LOG_DIRECTORY;
+use kvorum_raft::{Membership, NodeFile, NodeLog, NodeRecord};
+use kvorum_runtime::task::Spawn;
+use kvorum_server::{GatewayConnection, GatewayPeer, Shared};
+use kvorum_transfer::import_in_process;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::redis_files::RedisFiles;
-use crate::bootstrap::power_loss::LOG_DIRECTORY;
-use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
 use crate::node::NodeError;
-use crate::raft::{self, Membership, NodeFile, NodeLog, NodeRecord};
-use crate::server::{GatewayConnection, GatewayPeer, Shared};
-use crate::task::Spawn;
-use crate::transfer::import_in_process;
 use crate::web::Health;
 
 pub const MARKER_FILE: &str = "first-load";
@@ -54,7 +54,7 @@ pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
     if NodeFile::path(directory).try_exists()? {
         fs::remove_file(NodeFile::path(directory))?;
     }
-    raft::sync_directory(directory)?;
+    kvorum_raft::sync_directory(directory)?;
     Ok(remove_marker(directory)?)
 }
 
@@ -67,7 +67,10 @@ impl FirstLoad {
             Membership::Empty if config.names_peers() || config.names_source() => files.warn_of_skipping(),
             Membership::Empty => {
                 if let Some(dump) = files.into_newest()? {
-                    raft::replace_file(&config.data_dir.join(MARKER_FILE), &[record.node.to_string().as_bytes()])?;
+                    kvorum_raft::replace_file(
+                        &config.data_dir.join(MARKER_FILE),
+                        &[record.node.to_string().as_bytes()],
+                    )?;
                     return Ok(Self(Some(dump)));
                 }
             }
@@ -118,9 +121,9 @@ async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
     if topology.storage() == Storage::Disk {
         // Ends the load with an error before the disk is full.
         let space = shared.replication.replicas.space().clone();
-        watching.start(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
+        watching.start(kvorum_raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
     }
-    raft::blocking(move || {
+    kvorum_raft::blocking(move || {
         let report = import_in_process(&path, &config, &topology, connect)?;
         sync_log(&config.data_dir.join(LOG_DIRECTORY))?;
         remove_marker(&config.data_dir)?;
@@ -156,7 +159,7 @@ fn sync_log(directory: &Path) -> io::Result<()> {
             Err(_) => (),
         }
     }
-    raft::sync_directory(directory)
+    kvorum_raft::sync_directory(directory)
 }
 
 /// § Removes only directories named `<group>-<replica>`, because the data directory may hold other programs' files.
@@ -171,12 +174,12 @@ fn remove_snapshots(groups: &Path) -> io::Result<()> {
             fs::remove_dir_all(path)?;
         }
     }
-    raft::sync_directory(groups)
+    kvorum_raft::sync_directory(groups)
 }
 
 fn remove_marker(directory: &Path) -> io::Result<()> {
     fs::remove_file(directory.join(MARKER_FILE))?;
-    raft::sync_directory(directory)
+    kvorum_raft::sync_directory(directory)
 }
 
 fn warn_of_losses(shared: &Shared) {

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use kvorum_control::replication::{FollowChange, FollowError};
+use kvorum_protocol::OwnedArgs;
+use kvorum_server::{Shared, parse_replica_of};
+
 use crate::node::NodeError;
-use crate::protocol::OwnedArgs;
-use crate::replication::{FollowChange, FollowError};
-use crate::server::{Shared, parse_replica_of};
 
 /// Waits for a leader, and has the cluster follow unless it has done so before. § An error stops the node, which would
 /// otherwise take writes although it is configured as a replica.

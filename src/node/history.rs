@@ -9,10 +9,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Timestamp, until_tick};
-use crate::metrics::NodeMetrics;
-use crate::raft::{History, blocking};
-use crate::server::Shared;
+use kvorum_raft::{History, blocking};
+use kvorum_runtime::clock::{Timestamp, until_tick};
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_server::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -15,13 +15,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::Config;
+use kvorum_control::bootstrap::{FormationConfig, power_loss};
+use kvorum_control::replication::{Failure, join_other};
+use kvorum_raft::NodeRecord;
+use kvorum_server::{Meeting, Shared};
+use kvorum_topology::NodeId;
+
 use super::{NodeError, host_towards, open_log};
-use crate::bootstrap::{FormationConfig, power_loss};
-use crate::cluster::NodeId;
-use crate::config::Config;
-use crate::raft::NodeRecord;
-use crate::replication::{Failure, join_other};
-use crate::server::{self, Meeting, Shared};
 
 /// In the environment of a node that has started itself again: the reply that is owed to its standard input.
 const OWED_REPLY: &str = "_KVORUM_OWED_REPLY";
@@ -81,7 +82,7 @@ fn begin_anew(config: &Config, record: &NodeRecord) -> Result<PathBuf, NodeError
 
 /// As the same process, with the same flags. Returns only if that fails.
 pub fn start_again(owed: Option<Owed>) -> String {
-    let mut command = match crate::platform::own_program() {
+    let mut command = match kvorum_runtime::platform::own_program() {
         Ok(command) => command,
         Err(error) => return format!("start this node again: its program is not to be found: {error}"),
     };
@@ -101,7 +102,7 @@ pub async fn answer(shared: Arc<Shared>) {
         tokio::time::sleep(FORMED_POLL).await;
     }
     if asker.write_all(format!("{reply}\r\n").as_bytes()).is_ok() {
-        server::serve_again(asker, shared).await;
+        kvorum_server::serve_again(asker, shared).await;
     }
 }
 

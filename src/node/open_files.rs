@@ -4,10 +4,11 @@
 //! reserved for that, and clients get the rest. As in Redis the soft limit is raised to the hard one, and `maxclients`
 //! lowered where that does not suffice.
 
+use kvorum_config::Config;
+use kvorum_keyspace::spill::segment_count_max;
+use kvorum_runtime::platform::raise_open_files_limit;
+
 use super::NodeError;
-use crate::config::Config;
-use crate::platform::raise_open_files_limit;
-use crate::spill::segment_count_max;
 
 /// File descriptors reserved for log segments, snapshots (written, sent and received), peers, the HTTP port, and each
 /// worker thread's poller.

@@ -2,18 +2,18 @@
 
 use std::net::SocketAddr;
 
+use kvorum_config::{Config, Storage};
+use kvorum_control::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
+use kvorum_control::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
+use kvorum_control::replication::check_no_copy_over;
+use kvorum_raft::{JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::platform::{self, MemoryGauge};
+use kvorum_topology::{GroupCount, Topology, WantedSettings};
 use tokio::sync::watch;
 
-use crate::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
-use crate::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
-use crate::cluster::{GroupCount, Topology, WantedSettings};
-use crate::config::{Config, Storage};
-use crate::ledger::Ledger;
 use crate::node::assembly::fsync_of;
 use crate::node::{NodeError, fatal_entries, file_modes, first_load};
-use crate::platform::{self, MemoryGauge};
-use crate::raft::{self, JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
-use crate::replication::check_no_copy_over;
 use crate::web::{Health, tell_waits};
 
 /// For the entries of all replicas together. A follower that is further behind is fed from the log's files.
@@ -32,7 +32,7 @@ pub(super) async fn open_unless_stopped(
     let config = config.clone();
     tokio::select! {
         biased;
-        opened = raft::blocking(move || open_data(&config)) => opened?.map(Some),
+        opened = kvorum_raft::blocking(move || open_data(&config)) => opened?.map(Some),
         reason = signal => {
             tracing::info!(reason, "stopping before the log was replayed");
             Ok(None)
@@ -47,7 +47,7 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     first_load::discard_unfinished(directory)?;
     power_loss::finish_set_aside(directory)?;
     let record = NodeFile::read(directory)?;
-    let member = record.as_ref().is_some_and(raft::NodeRecord::is_member);
+    let member = record.as_ref().is_some_and(kvorum_raft::NodeRecord::is_member);
     // A new member whose old log was just set aside has none yet.
     let set_aside = power_loss::report(directory)?.is_some();
     if member && !set_aside && !NodeLog::is_in(&directory.join(LOG_DIRECTORY))? {
@@ -140,7 +140,7 @@ async fn settle_power_loss(
         }
     };
     let config = config.clone();
-    let (log, _) = raft::blocking(move || open_log(&config, accept)).await??;
+    let (log, _) = kvorum_raft::blocking(move || open_log(&config, accept)).await??;
     power_loss::settled(directory)?;
     Ok((log, NodeFile::open(directory)?))
 }
@@ -181,7 +181,7 @@ pub(super) fn check_settings(
     formation: &FormationConfig,
     topology: &Topology,
 ) -> Result<(), NodeError> {
-    raft::check_level(topology.level())?;
+    kvorum_raft::check_level(topology.level())?;
     formation.spread.check(topology.spread(), "the cluster")?;
     let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
@@ -209,9 +209,10 @@ pub(super) fn check_settings(
 
 #[cfg(test)]
 mod tests {
+    use kvorum_raft::{Membership, NodeRecord};
+    use kvorum_topology::NodeId;
+
     use super::*;
-    use crate::cluster::NodeId;
-    use crate::raft::{Membership, NodeRecord};
 
     #[test]
     fn a_start_ends_first_what_a_crash_interrupted_when_the_node_became_another() {

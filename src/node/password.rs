@@ -1,13 +1,13 @@
 //! Checks at startup that a member has not lost its password. `files/password_record.rs` keeps the record.
 
 use futures_util::future::join_all;
+use kvorum_config::LoadedConfig;
+use kvorum_control::bootstrap::demands_password;
+use kvorum_control::files::{forget_password, had_password, record_password};
+use kvorum_raft::{Membership, NodeRecord};
+use kvorum_topology::{FIRST_LEVEL, Topology};
 
-use crate::bootstrap::demands_password;
-use crate::cluster::{FIRST_LEVEL, Topology};
-use crate::config::LoadedConfig;
-use crate::files::{forget_password, had_password, record_password};
 use crate::node::NodeError;
-use crate::raft::{self, Membership, NodeRecord};
 
 const ADVICE: &str = "was started without one: set --requirepass or KVORUM_REQUIREPASS. To remove the password on \
                       purpose, take it out of the environment and the config file, and start once with --requirepass \"\"";
@@ -19,7 +19,7 @@ pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), Nod
     if !loaded.config.requirepass.0.is_empty() {
         return match record_password(directory) {
             // A node with a full disk must still start, to serve reads and to free space.
-            Err(error) if raft::is_full(&error) => {
+            Err(error) if kvorum_raft::is_full(&error) => {
                 tracing::warn!(%error, "cannot record that this node has a password; a restart without it will not be refused");
                 Ok(())
             }

@@ -4,24 +4,24 @@
 
 use std::sync::{Arc, OnceLock};
 
+use kvorum_config::daemon::{LogControl, Service, watch_shutdown};
+use kvorum_config::{Config, ConfigTable, LoadedConfig};
+use kvorum_control::bootstrap::{FormationConfig, OpenPort, ProxyWelcome, join_as_proxy};
+use kvorum_control::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
+use kvorum_raft::{RealDisk, Transport, TransportConfig};
+use kvorum_runtime::metrics::Rendered;
+use kvorum_runtime::platform;
+use kvorum_runtime::task::Spawn;
+use kvorum_runtime::workers::Workers;
+use kvorum_server::{Shared, answer_peers, relay_messages};
+use kvorum_topology::KeyState;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::assembly::{INBOX_MAX, formation_config, transport_config};
 use super::serving::Serving;
 use super::{DRAIN_MAX, End, NodeError, certificates, check_ports, parameters_of, resident, start_reporting, users};
-use crate::bootstrap::{FormationConfig, OpenPort, ProxyWelcome, join_as_proxy};
-use crate::cluster::KeyState;
-use crate::config::{Config, ConfigTable, LoadedConfig};
-use crate::daemon::{LogControl, Service, watch_shutdown};
-use crate::metrics::Rendered;
-use crate::platform;
-use crate::raft::{RealDisk, Transport, TransportConfig};
-use crate::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
-use crate::server::{Shared, answer_peers, relay_messages};
-use crate::task::Spawn;
 use crate::web::{Health, responder, serve_pages, tell_waits};
-use crate::workers::Workers;
 
 pub(super) async fn serve(
     loaded: LoadedConfig,

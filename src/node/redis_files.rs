@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::LoadedConfig;
-use crate::files::is_backup;
+use kvorum_config::LoadedConfig;
+use kvorum_control::files::is_backup;
 
 pub struct RedisFiles {
     dump: Option<PathBuf>,

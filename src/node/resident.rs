@@ -16,18 +16,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kvorum_raft::NodeLog;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::platform::{self, HugePages};
+use kvorum_runtime::task::Spawn;
+use kvorum_server::Shared;
+use pass::Pass;
+use policy::{Pace, Policy, Reading};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-use crate::clock::until_tick;
-use crate::platform::{self, HugePages};
-use crate::raft::{self, NodeLog};
-use crate::server::Shared;
-use crate::task::Spawn;
-
-use pass::Pass;
-use policy::{Pace, Policy, Reading};
 
 const TICK: Duration = Duration::from_millis(100);
 /// The tick while memory is short.
@@ -93,7 +91,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
                 pages.sweep(reading.resident_bytes, SWEEP_TIME_MAX);
                 pages
             };
-            huge_pages = raft::blocking(sweep).await.ok();
+            huge_pages = kvorum_raft::blocking(sweep).await.ok();
         }
     }
 }
@@ -121,7 +119,7 @@ fn freed_bytes(shared: &Shared) -> u64 {
 async fn release_free_memory(workers: &[Handle]) {
     on_every_thread(workers, platform::collect_empty_pages).await;
     // A panic ends the process.
-    let _ = raft::blocking(platform::release_free_memory).await;
+    let _ = kvorum_raft::blocking(platform::release_free_memory).await;
     on_every_thread(workers, platform::release_free_memory).await;
 }
 

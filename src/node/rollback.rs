@@ -4,12 +4,13 @@
 
 use std::io;
 
-use crate::bootstrap::power_loss;
-use crate::cluster::NodeId;
-use crate::config::Config;
+use kvorum_config::Config;
+use kvorum_control::bootstrap::power_loss;
+use kvorum_control::replication::Replication;
+use kvorum_raft::{NodeFile, NodeLog, Recovered, Transport};
+use kvorum_topology::NodeId;
+
 use crate::node::NodeError;
-use crate::raft::{NodeFile, NodeLog, Recovered, Transport};
-use crate::replication::Replication;
 
 /// The directory is marked, and the process has to start again.
 #[derive(Debug, thiserror::Error)]

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_control::bootstrap::OpenPort;
+use kvorum_runtime::task;
+use kvorum_server::{Listener, SentinelListener, Shared, serve_peers};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-use crate::bootstrap::OpenPort;
-use crate::server::{Listener, SentinelListener, Shared, serve_peers};
-use crate::task;
 
 pub struct Serving {
     stop: watch::Sender<bool>,

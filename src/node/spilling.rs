@@ -1,9 +1,10 @@
 //! Starts the sweep, if `spill-max` is set.
 
-use crate::config::{Config, Storage};
-use crate::group::{MemoryAccounts, Sweep, SweepSettings};
+use kvorum_config::{Config, Storage};
+use kvorum_group::{MemoryAccounts, Sweep, SweepSettings};
+use kvorum_keyspace::spill::{Directory, SpillError};
+
 use crate::node::NodeError;
-use crate::spill::{Directory, SpillError};
 
 /// Also called before the node joins a cluster, where it would become a member that cannot start.
 pub(super) fn open_directory(config: &Config) -> Result<Option<Directory>, SpillError> {

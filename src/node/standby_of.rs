@@ -3,16 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kvorum_config::Config;
+use kvorum_control::bootstrap::FormationConfig;
+use kvorum_control::standby::{OrderError, Site, dial_by_tcp, introduce, parse_login};
+use kvorum_runtime::task::Spawn;
+use kvorum_server::Shared;
+use kvorum_topology::Purpose;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::error::NodeError;
-use crate::bootstrap::FormationConfig;
-use crate::cluster::Purpose;
-use crate::config::Config;
-use crate::server::Shared;
-use crate::standby::{OrderError, Site, dial_by_tcp, introduce, parse_login};
-use crate::task::Spawn;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const STORED_POLL: Duration = Duration::from_millis(10);

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kvorum_config::Config;
+use kvorum_control::replication::{Failure, Replication};
+use kvorum_raft::{NodeLog, Transport};
+use kvorum_server::{Meeting, Shared};
+use kvorum_topology::NodeId;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use crate::cluster::NodeId;
-use crate::config::Config;
 use crate::node::serving::Serving;
 use crate::node::{NodeError, following, meeting, rollback};
-use crate::raft::{NodeLog, Transport};
-use crate::replication::{Failure, Replication};
-use crate::server::{Meeting, Shared};
 
 /// Part of the stop during which leaderships are handed over.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);

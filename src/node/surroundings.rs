@@ -3,13 +3,13 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
+use kvorum_config::{Config, LoadedConfig};
+use kvorum_raft::NodeFile;
+use kvorum_runtime::platform;
 use rustix::io::Errno;
 
 use super::bind_file;
-use crate::config::{Config, LoadedConfig};
 use crate::node::NodeError;
-use crate::platform;
-use crate::raft::NodeFile;
 
 pub fn settle(loaded: &mut LoadedConfig) -> Result<(), NodeError> {
     let config = &mut loaded.config;

@@ -9,18 +9,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::CommandNames;
+use kvorum_command::acl::{DEFAULT_USER, FileError, GivenUsers, RuleError, UserFile, check_level, is_command};
+use kvorum_config::Config;
+use kvorum_control::files::PasswordHistory;
+use kvorum_control::replication::UserFailure;
+use kvorum_runtime::task::Spawn;
+use kvorum_server::Shared;
+use kvorum_topology::{FileRecord, StoredUsers, UserEdits};
 use tokio::task::JoinSet;
 
-use crate::acl::{DEFAULT_USER, FileError, GivenUsers, RuleError, UserFile, check_level, is_command};
-use crate::cluster::{FileRecord, StoredUsers, UserEdits};
-use crate::command::CommandNames;
-use crate::config::Config;
-use crate::files::PasswordHistory;
 use crate::node::NodeError;
-use crate::raft;
-use crate::replication::UserFailure;
-use crate::server::Shared;
-use crate::task::Spawn;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -123,7 +122,7 @@ impl Change {
         if self.history.as_ref().is_some_and(|history| history.is_configured(&shared.config.requirepass)) {
             return;
         }
-        let written = raft::blocking(move || {
+        let written = kvorum_raft::blocking(move || {
             let (_one_at_a_time, password) = (shared.rewriting.lock(), &shared.config.requirepass);
             PasswordHistory::update(&shared.config.data_dir, password, |history| history.note_restart(password))
         });

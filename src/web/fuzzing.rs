@@ -17,6 +17,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use kvorum_server::GatewayPeer;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::sync::watch;
 
@@ -24,7 +25,6 @@ use super::http::{HttpResponse, http_response};
 use super::http_pages::{Health, HttpPages};
 use super::key_request::{Action, KEYS_PATH, KeyRequest};
 use super::routes::Routes;
-use crate::server::GatewayPeer;
 
 /// Serves a connection that sends `input` and then ends. Returns the status of each request that reached the routes.
 pub(crate) fn check_requests(input: &[u8]) -> Vec<u16> {

@@ -16,17 +16,16 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kvorum_config::daemon::stopped;
+use kvorum_config::tls::Tls;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_runtime::task::Spawn;
+use kvorum_server::GatewayPeer;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
-
-use crate::daemon::stopped;
-use crate::metrics::NodeMetrics;
-use crate::server::GatewayPeer;
-use crate::task::Spawn;
-use crate::tls::Tls;
 
 /// Connections served at a time. A further one takes the place of an idle one.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
+use kvorum_config::tls::Tls;
+use kvorum_topology::ClusterStatus;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::http::{HttpResponder, HttpResponse, http_response, serve_requests};
-use crate::cluster::ClusterStatus;
-use crate::tls::Tls;
 use crate::web::status_table::table;
 
 /// Whether the node serves its share of the cluster, and if not, why.
@@ -127,7 +127,7 @@ mod tests {
             metrics: Box::new(|| "kvorum_keys 1\n".to_string()),
             status: Box::new(|| Some(Box::pin(std::future::ready(crate::web::status_table::example())))),
         };
-        let server = crate::task::spawn(serve_http(listener, Arc::new(pages), stop_seen));
+        let server = kvorum_runtime::task::spawn(serve_http(listener, Arc::new(pages), stop_seen));
 
         assert_eq!(get(port, "/readyz").await, (503, "group 2 has no leader\n".to_string()));
         health.send(Health { ready: true, reason: String::new() }).unwrap();

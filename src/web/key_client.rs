@@ -8,13 +8,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use kvorum_server::GatewayConnection;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::error::ApiError;
-use crate::server::GatewayConnection;
 use crate::web::http::HttpBody;
 
 /// How long the server may take to accept more of a command, or to reply.

@@ -12,6 +12,8 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Request, StatusCode};
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_server::{GatewayConnection, GatewayError, GatewayPeer, Shared};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -19,8 +21,6 @@ use super::error::ApiError;
 use super::key_client::{Answer, KeyClient};
 use super::key_request::{Action, Credentials, KeyRequest};
 use super::origin;
-use crate::metrics::NodeMetrics;
-use crate::server::{GatewayConnection, GatewayError, GatewayPeer, Shared};
 use crate::web::http::{HTTP_CONNECTIONS_MAX, HttpResponse, http_response};
 
 /// § Requests that wait for a leader must leave connections free for the health probes.

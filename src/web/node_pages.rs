@@ -13,21 +13,21 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use kvorum_config::tls::Tls;
+use kvorum_config::{Config, TCP_BACKLOG};
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::metrics::Rendered;
+use kvorum_runtime::platform;
+use kvorum_runtime::task::Spawn;
+use kvorum_runtime::workers::Workers;
+use kvorum_server::Shared;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::config::{Config, TCP_BACKLOG};
-use crate::metrics::Rendered;
-use crate::platform;
-use crate::server::Shared;
-use crate::task::Spawn;
-use crate::tls::Tls;
 use crate::web::http::{HttpResponder, serve_requests};
 use crate::web::http_pages::{Health, HttpPages};
 use crate::web::routes::Routes;
-use crate::workers::Workers;
 
 /// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
 const LEADER_WAIT_ELECTIONS: u32 = 5;

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
+use kvorum_server::Shared;
 
 use super::error::ApiError;
-use crate::server::Shared;
 
 /// The status page sends this header. A page of another origin cannot, because no preflight request is granted.
 pub const OWN_PAGE: &str = "x-requested-with";

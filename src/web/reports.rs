@@ -9,15 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture};
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_server::{Shared, TrafficSample, traffic_everywhere};
+use kvorum_topology::Topology;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::verdict::Verdict;
-use crate::clock::Timestamp;
-use crate::cluster::Topology;
-use crate::server::{Shared, TrafficSample, traffic_everywhere};
-use crate::slot::Slot;
 
 /// However many readers there are, each report is made at most this often, since making it may involve every node.
 const REUSE_TIME: Duration = Duration::from_millis(500);

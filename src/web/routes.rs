@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use hyper::body::Incoming;
 use hyper::header::ACCEPT;
 use hyper::{Method, Request, StatusCode};
+use kvorum_server::{GatewayPeer, Shared};
 use tokio::runtime::Handle;
 
 use super::assets;
@@ -14,7 +15,6 @@ use super::keys::Keys;
 use super::node_pages::node_readiness;
 use super::reports::Reports;
 use super::top_keys::{Table, TopKeys};
-use crate::server::{GatewayPeer, Shared};
 use crate::web::http::{HttpResponse, http_response};
 use crate::web::http_pages::{Health, HttpPages};
 

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-
-use crate::cluster::{
+use kvorum_config::{Storage, TimeSpan};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, PairStatus,
     PromotionStep, ReplicaStatus, RoleName, SpreadStatus,
 };
-use crate::collections::{CollectTree, SortedMap};
-use crate::config::{Storage, TimeSpan};
+
 use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
 
 /// First what is wrong, then the nodes, then the groups.
@@ -349,7 +349,7 @@ fn columns(titles: &[&str], rows: Vec<Vec<String>>) -> String {
 
 #[cfg(test)]
 pub fn example() -> ClusterStatus {
-    use crate::cluster::{MoveStatus, NodeStatus, ReplicaStatus};
+    use kvorum_topology::{MoveStatus, NodeStatus, ReplicaStatus};
     let id = |number: u32| format!("{number:040x}");
     let node = |number: u32, state| NodeStatus {
         id: id(number),

@@ -9,6 +9,10 @@ use std::sync::Arc;
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use kvorum_command::acl::{DEFAULT_USER, Permissions};
+use kvorum_protocol::OwnedArgs;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_server::{GatewayPeer, KeyName, Shared, hottest_keys, largest_keys};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -16,10 +20,6 @@ use super::error::ApiError;
 use super::key_request::Credentials;
 use super::keys::Keys;
 use super::origin::{self, OWN_PAGE};
-use crate::acl::{DEFAULT_USER, Permissions};
-use crate::metrics::NodeMetrics;
-use crate::protocol::OwnedArgs;
-use crate::server::{GatewayPeer, KeyName, Shared, hottest_keys, largest_keys};
 use crate::web::http::{HttpResponse, http_response};
 
 /// § Each takes seconds. With the requests for keys, they must leave connections free for the health probes.

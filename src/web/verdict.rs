@@ -3,13 +3,12 @@
 //! § A state that `conf/prometheus/alerts.yaml` alerts on is a trouble here, of the same severity. The exceptions are
 //! the rules that judge a rate or an age, which one status cannot show.
 
-use serde::Serialize;
-
-use crate::cluster::{
+use kvorum_protocol::slot::SLOT_COUNT;
+use kvorum_topology::{
     ClusterStatus, Fullness, GroupStatus, LinkState, NodeCondition, NodeState, PairStatus, ReplicaStatus, RoleName,
     SPLIT_ADVICE,
 };
-use crate::slot::SLOT_COUNT;
+use serde::Serialize;
 
 /// As in the alert `KvorumReplicaLagging`.
 const LAG_ENTRIES_MAX: u64 = 10_000;
@@ -269,9 +268,10 @@ fn group_name(id: u32) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::StandbyStatus;
+
     use super::Severity::{Critical, Warning};
     use super::*;
-    use crate::cluster::StandbyStatus;
 
     fn standby(state: LinkState, lag_ms: u64) -> PairStatus {
         let link = Some(StandbyStatus {

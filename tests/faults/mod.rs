@@ -1,7 +1,7 @@
 //! Real nodes, real sockets, real faults: what the clients were told is checked for linearizability, key by key.
 
 mod aftermath;
-#[path = "../../src/simulation/bank/mod.rs"]
+#[path = "../../crates/simulation/src/bank/mod.rs"]
 mod bank;
 mod bank_run;
 mod clients;

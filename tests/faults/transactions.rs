@@ -1,5 +1,5 @@
 //! Transactions, scripts and blocking consumers on real nodes, through faults. The workloads and their checks are the
-//! simulation's, from `src/simulation/bank/`.
+//! simulation's, from `crates/simulation/src/bank/`.
 //!
 //! `KVORUM_TRANSACTION_SECONDS` is how long faults go on. The seed, kinds and flags are set as for `every_key.rs`.
 

@@ -6,17 +6,18 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use crate::command::families::{SET_IF, SET_IF_EQUAL, set_returns_old_value};
-use crate::command::outline::Outline;
-use crate::command::spec::{Category, OpCode, Row};
-use crate::command::table;
-use crate::keyspace::{Keyspace, Picked};
+use kvorum_keyspace::{Keyspace, Picked};
+
+use crate::families::{SET_IF, SET_IF_EQUAL, set_returns_old_value};
+use crate::outline::Outline;
+use crate::spec::{Category, OpCode, Row};
+use crate::table;
 
 static READS_STRINGS: LazyLock<[bool; OpCode::COUNT]> =
     LazyLock::new(|| std::array::from_fn(|code| table::row_of(OpCode(code as u16)).is_some_and(reads_strings)));
 
 /// Collects stubs, each once.
-pub(crate) struct NeededStubs<'a> {
+pub struct NeededStubs<'a> {
     keyspace: &'a Keyspace,
     keys: BTreeSet<Vec<u8>>,
     pub stubs: Vec<Picked>,
@@ -47,7 +48,7 @@ impl<'a> NeededStubs<'a> {
 }
 
 /// The words that may be keys whose strings the op reads. SORT fetches what its patterns find by itself.
-pub(crate) fn read_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
+pub fn read_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
     let count = match op.header.code {
         OpCode::SET => usize::from(set_returns_old_value(op.body)),
         SET_IF | SET_IF_EQUAL => 1,
@@ -68,15 +69,15 @@ fn reads_strings(row: &Row) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use kvorum_keyspace::{HashSecret, Position, SlotState, Value};
+    use kvorum_protocol::OwnedArgs;
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_runtime::clock::Timestamp;
+    use kvorum_runtime::planted::{Bug, plant};
+    use kvorum_topology::LATEST_LEVEL;
 
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::cluster::LATEST_LEVEL;
-    use crate::command::{Forecast, Peak, op};
-    use crate::keyspace::{HashSecret, Position, SlotState, Value};
-    use crate::planted::{Bug, plant};
-    use crate::protocol::OwnedArgs;
-    use crate::slot::KeySlot;
+    use crate::{Forecast, Peak, op};
 
     /// The peak of an entry on a leader that has the megabyte at `k` in memory, in whole megabytes.
     fn peak_megabytes(requests: &[&str]) -> u64 {

@@ -5,10 +5,11 @@
 
 use std::sync::LazyLock;
 
-use crate::command::outline::Outline;
-use crate::command::spec::OpCode;
-use crate::command::table;
-use crate::keyspace::ValueType;
+use kvorum_keyspace::ValueType;
+
+use crate::outline::Outline;
+use crate::spec::OpCode;
+use crate::table;
 
 /// The commands that add their arguments to their only key, with the words that make one element.
 static PUSHES: LazyLock<[(OpCode, ValueType, usize); 4]> = LazyLock::new(|| {
@@ -22,7 +23,7 @@ static PUSHES: LazyLock<[(OpCode, ValueType, usize); 4]> = LazyLock::new(|| {
 });
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Feed {
+pub enum Feed {
     Push {
         database: u8,
         value_type: ValueType,
@@ -34,7 +35,7 @@ pub(crate) enum Feed {
 
 impl Feed {
     /// For an op that may feed, and has `key` among its words. `None` if that word is only an element.
-    pub(crate) fn of(op: Outline<'_>, key: &[u8]) -> Option<Self> {
+    pub fn of(op: Outline<'_>, key: &[u8]) -> Option<Self> {
         let Some(&(_, value_type, words)) = PUSHES.iter().find(|(code, ..)| *code == op.header.code) else {
             return Some(Self::Other);
         };
@@ -43,7 +44,7 @@ impl Feed {
         (rest.next()? == key).then(|| Self::Push { database, value_type, elements: (rest.count() / words).max(1) })
     }
 
-    pub(crate) fn elements_for(self, awaited_database: u8, awaited_type: ValueType) -> usize {
+    pub fn elements_for(self, awaited_database: u8, awaited_type: ValueType) -> usize {
         match self {
             Self::Push { database, value_type, elements }
                 if (database, value_type) == (awaited_database, awaited_type) =>

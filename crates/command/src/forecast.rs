@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kvorum_keyspace::Keyspace;
+use kvorum_protocol::{ArgRange, Args};
+use kvorum_runtime::planted::{self, Bug};
 use smallvec::SmallVec;
 
-use crate::command::cold_keys::read_keys;
-use crate::command::families::Extent;
-use crate::command::outline::Outline;
-use crate::command::parse::Argv;
-use crate::command::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Peak, PeakFn, Precision, SLACK_BYTES, Size, Sizing};
-use crate::command::{index_peak, table};
-use crate::keyspace::Keyspace;
-use crate::planted::{self, Bug};
-use crate::protocol::{ArgRange, Args};
+use crate::cold_keys::read_keys;
+use crate::families::Extent;
+use crate::outline::Outline;
+use crate::parse::Argv;
+use crate::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Peak, PeakFn, Precision, SLACK_BYTES, Size, Sizing};
+use crate::{index_peak, table};
 
 /// The words of a shorter body are not counted, since each takes at least four bytes of it.
 const SHORT_BODY_BYTES_MAX: u64 = 256;
@@ -26,7 +26,7 @@ const WORKING_WORD_BYTES: u64 = 128;
 
 /// Follows the ops of one entry.
 #[derive(Debug)]
-pub(crate) struct Forecast {
+pub struct Forecast {
     level: u16,
     /// The effects of the entries that may not be applied yet.
     earlier: SmallVec<[Arc<Effects>; 4]>,
@@ -37,7 +37,7 @@ pub(crate) struct Forecast {
 }
 
 /// Whether the op can add far more than its own size.
-pub(crate) fn is_amplifying(op: Outline<'_>) -> bool {
+pub fn is_amplifying(op: Outline<'_>) -> bool {
     let code = op.header.code;
     matches!(table::growth(code), Some(Growth::Keys(_)))
         && table::row_of(code).is_some_and(|row| row.has(Flag::DenyOom))
@@ -45,7 +45,7 @@ pub(crate) fn is_amplifying(op: Outline<'_>) -> bool {
 }
 
 /// Whether [`Precision::Exact`] can give the op a lower bound than [`Precision::Quick`].
-pub(crate) fn can_be_measured(op: Outline<'_>) -> bool {
+pub fn can_be_measured(op: Outline<'_>) -> bool {
     matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element)) || index_peak::is_long(op)
 }
 

@@ -2,17 +2,18 @@
 
 use std::sync::LazyLock;
 
-use crate::clock::Timestamp;
-use crate::command::families::{
+use kvorum_keyspace::{Keyspace, Lookup, Time};
+use kvorum_protocol::Args;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::families::{
     SET_IF, SET_IF_EQUAL, bitfield_offsets, count_min_reserved_bytes, cuckoo_reserved_bytes, reserved_bytes,
     restored_bytes_min, top_k_bytes,
 };
-use crate::command::outline::Outline;
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Flag, OpCode, Row};
-use crate::command::table;
-use crate::keyspace::{Keyspace, Lookup, Time};
-use crate::protocol::Args;
+use crate::outline::Outline;
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Flag, OpCode, Row};
+use crate::table;
 
 /// What a new key may take beyond the body of its op: its record, and the allocator's rounding.
 const KEY_OVERHEAD_BYTES: u64 = 32;
@@ -30,7 +31,7 @@ static GROWS: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
 });
 
 /// Whether the op's command is refused when memory is full.
-pub(crate) fn grows(code: OpCode) -> bool {
+pub fn grows(code: OpCode) -> bool {
     GROWS.get(usize::from(code.0)) == Some(&true)
 }
 

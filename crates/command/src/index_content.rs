@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvorum_keyspace::types::hash::Hash;
+use kvorum_keyspace::types::json::Document;
+use kvorum_keyspace::{Collection, ValueType};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage};
 
-use crate::collections::CollectTree;
-use crate::command::errors::WireError;
-use crate::command::families::IndexedPath;
-use crate::keyspace::types::hash::Hash;
-use crate::keyspace::types::json::Document;
-use crate::keyspace::{Collection, ValueType};
-use crate::search::{Allowance, Definition, FieldValue, KeyType, Shortage};
+use crate::errors::WireError;
+use crate::families::IndexedPath;
 
 /// A longer value of a hash is shared instead of copied.
 const COPIED_BYTES_MAX: usize = 64 << 10;
@@ -18,7 +18,7 @@ const COPIED_BYTES_MAX: usize = 64 << 10;
 /// Reads the values of one index's keys. Each method is one of `search::Content`, for a collection of
 /// [`Self::value_type`].
 #[derive(Debug)]
-pub(crate) enum ContentReader {
+pub enum ContentReader {
     Hash,
     /// The schema's paths, parsed once.
     Json(BTreeMap<Vec<u8>, IndexedPath>),
@@ -28,7 +28,7 @@ pub(crate) enum ContentReader {
 struct SharedField(Hash, Vec<u8>);
 
 /// Checks that the identifier of a field is a JSON path.
-pub(crate) fn check_index_path(identifier: &[u8]) -> Result<(), WireError> {
+pub fn check_index_path(identifier: &[u8]) -> Result<(), WireError> {
     Ok(IndexedPath::parse(identifier).map(drop)?)
 }
 

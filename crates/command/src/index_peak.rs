@@ -8,15 +8,15 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_keyspace::types::json::{Footprint, Text};
+use kvorum_keyspace::{Collection, Keyspace};
+use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage};
 
-use crate::command::families::{IndexedPath, restored_collection};
-use crate::command::index_content::ContentReader;
-use crate::command::outline::Outline;
-use crate::command::spec::{Peak, Precision, Sizing, UNBOUNDED};
-use crate::command::table;
-use crate::keyspace::types::json::{Footprint, Text};
-use crate::keyspace::{Collection, Keyspace};
-use crate::search::{Allowance, Definition, FieldValue, KeyType, Shortage};
+use crate::families::{IndexedPath, restored_collection};
+use crate::index_content::ContentReader;
+use crate::outline::Outline;
+use crate::spec::{Peak, Precision, Sizing, UNBOUNDED};
+use crate::table;
 
 /// A shorter op keeps its quick bound.
 const MEASURED_BYTES_MIN: usize = 16 << 10;
@@ -24,7 +24,7 @@ const MEASURED_BYTES_MIN: usize = 16 << 10;
 const DOCUMENT_BYTES: usize = 256;
 
 /// The indexes whose entries count. The indexer gives them to its keyspace.
-pub(crate) type Schemas = Vec<Arc<Definition>>;
+pub type Schemas = Vec<Arc<Definition>>;
 
 /// What measuring one value may still allocate.
 struct Remaining(Cell<usize>);

@@ -27,9 +27,15 @@
 //! | `growth.rs` | estimates of what a request or an op adds to `used_memory`, by its own size |
 //! | `listing.rs` | how large a write's reply may be |
 //! | `index_content.rs` | the values of hashes and JSON documents, for search indexes |
+//! | `acl/` | ACL rules and files, and the check of a request against them |
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
+pub mod acl;
 #[cfg(test)]
 mod allocation_tests;
+#[cfg(debug_assertions)]
+mod bound_check;
 mod cold_keys;
 mod errors;
 mod families;
@@ -50,54 +56,48 @@ mod request;
 mod spec;
 pub mod table;
 
-pub(crate) use cold_keys::{NeededStubs, read_keys};
+#[cfg(debug_assertions)]
+pub use bound_check::CountingAllocator;
+pub use cold_keys::{NeededStubs, read_keys};
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
-    HyperLogLogError, IndexError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
-    StringError, TrackingError, TransactionError, WireError,
+    HotKeysError, HyperLogLogError, IndexError, LabelError, ListError, PubsubError, SentinelError, SetError, SortError,
+    SortedSetError, StreamError, StringError, TrackingError, TransactionError, WireError,
 };
-pub(crate) use errors::{HotKeysError, LabelError, SentinelError};
-pub(crate) use families::JSON_PATH_BYTES_MAX;
-pub(crate) use families::VectorGraphs;
-pub(crate) use families::hyperloglog_registers;
-pub(crate) use families::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub use families::{
+    FoundGroups, FoundSeries, JSON_PATH_BYTES_MAX, LabelPart, LabelQuery, LabelScope, VectorGraphs, dump_libraries,
+    eviction_code, hyperloglog_registers, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option,
+};
 #[cfg(fuzzing)]
-pub(crate) use families::{check_json, check_label_filter, check_vector_filter};
-pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
-pub(crate) use feed::Feed;
-pub(crate) use forecast::{Forecast, can_be_measured, is_amplifying};
-pub(crate) use growth::grows;
-pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
-pub(crate) use index_content::{ContentReader, check_index_path};
-pub(crate) use index_peak::Schemas;
-pub(crate) use introspection::command_reply_with;
-pub use introspection::{command_reply, help_reply};
-pub(crate) use listing::{is_listed_closely, listed_bytes};
-pub(crate) use modules::{MODULE_VERSION, MODULES, modules_reply};
-pub(crate) use names::CommandNames;
+pub use families::{check_json, check_label_filter, check_vector_filter};
+pub use feed::Feed;
+pub use forecast::{Forecast, can_be_measured, is_amplifying};
+pub use growth::{grows, growth_bytes, needed_bytes, replaced_bytes};
+pub use index_content::{ContentReader, check_index_path};
+pub use index_peak::Schemas;
+pub use introspection::{command_reply, command_reply_with, help_reply};
+pub use listing::{is_listed_closely, listed_bytes};
+pub use modules::{MODULE_VERSION, MODULES, modules_reply};
+pub use names::CommandNames;
 pub use op_run::OpRuns;
 pub use outline::Outline;
-pub(crate) use parse::{Argv, Keyword};
 pub use parse::{
-    GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, glob_matches_ignoring_case, integer_argument,
-    parse_integer,
+    Argv, GLOB_STEPS_MAX, IntegerText, Keyword, database_argument, glob_matches, glob_matches_ignoring_case,
+    integer_argument, parse_integer,
 };
 pub use request::Target;
-pub(crate) use spec::HotKeysCommand;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
-    ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,
-    KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn, PubsubCommand, ReadFn,
-    ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, SubscriptionKind,
-    TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
+    ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group, HotKeysCommand, Job,
+    KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, Peak, PlanFn, Precision,
+    PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand,
+    SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions, key_slot_of,
+    key_slots_of, keys_of,
 };
-/// The name of [`Job`] in release 0.1.
-pub(crate) use spec::{Effects, Peak, Precision};
 
 #[cfg(test)]
 mod transcripts;
 
-pub use crate::rdb::DumpError;
-#[cfg(fuzzing)]
-pub use crate::rdb::check_round_trip as check_rdb_round_trip;
-pub use crate::rdb::file as rdb_file;
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;

@@ -4,15 +4,16 @@
 //! for the client. The connection therefore ends its batch by this estimate, and takes a grant for it before the
 //! writes are proposed. GETDEL and its kind need none, since a reply shares a long string.
 
-use crate::clock::Timestamp;
-use crate::command::families::found_bytes;
-use crate::command::parse::parse_integer;
-use crate::command::spec::{Row, Run, keys_of};
-use crate::keyspace::types::list::{End, List};
-use crate::keyspace::types::stream::Stream;
-use crate::keyspace::{Entry, Keyspace, Lookup, Time, Tree, ValueType};
-use crate::protocol::Args;
-use crate::slot::KeySlot;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_keyspace::types::stream::Stream;
+use kvorum_keyspace::{Entry, Keyspace, Lookup, Time, Tree, ValueType};
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::families::found_bytes;
+use crate::parse::parse_integer;
+use crate::spec::{Row, Run, keys_of};
 
 /// Even a full batch of copies of a smaller value is harmless.
 const VALUE_BYTES_MIN: usize = 8 << 10;
@@ -24,13 +25,13 @@ const SCORE_BYTES: usize = 32;
 
 /// 0 for any other command.
 #[inline]
-pub(crate) fn listed_bytes(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
+pub fn listed_bytes(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
     if matches!(row.run, Run::Logged { .. }) { estimate(row, args, keyspace, database) } else { 0 }
 }
 
 /// False if the estimate may be far too high to wait for. A consumer usually gets only the end of its stream, and the
 /// other commands may store what they find.
-pub(crate) fn is_listed_closely(row: &Row) -> bool {
+pub fn is_listed_closely(row: &Row) -> bool {
     !matches!(row.name, "xreadgroup" | "xautoclaim" | "sort" | "georadius" | "georadiusbymember")
 }
 

@@ -1,7 +1,8 @@
 //! The modules of Redis whose commands are built in. Clients look for these names before they use the commands.
 
-use crate::command::spec::{Group, Row};
-use crate::protocol::Reply;
+use kvorum_protocol::Reply;
+
+use crate::spec::{Group, Row};
 
 /// Each module's name, and the groups of its commands.
 pub const MODULES: [(&str, &[Group]); 5] = [

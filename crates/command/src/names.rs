@@ -3,16 +3,17 @@
 //! § A name is translated once, where a request enters from a client or a script. Everything behind that, including the
 //! log and other nodes, sees only the table's names.
 
-use crate::command::spec::Row;
-use crate::command::table;
-use crate::config::Secret;
-use crate::protocol::{Args, OwnedArgs};
+use kvorum_config::Secret;
+use kvorum_protocol::{Args, OwnedArgs};
+
+use crate::spec::Row;
+use crate::table;
 
 const RENAME_COUNT_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct CommandNames {
+pub struct CommandNames {
     renamed: Vec<Renamed>,
 }
 
@@ -77,7 +78,7 @@ impl CommandNames {
     }
 
     /// [`table::lookup`] by the clients' names.
-    pub fn lookup(&self, name: &[u8]) -> Option<&'static Row> {
+    pub(crate) fn lookup(&self, name: &[u8]) -> Option<&'static Row> {
         table::lookup(self.original(name)?)
     }
 
@@ -89,7 +90,7 @@ impl CommandNames {
     }
 
     /// The commands that are not disabled. As in Redis, lists show original names, so a new name stays secret.
-    pub fn rows(&self) -> impl Iterator<Item = &'static Row> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &'static Row> {
         table::rows()
             .filter(|row| !self.renamed.iter().any(|renamed| renamed.original == row.name && renamed.current.is_none()))
     }

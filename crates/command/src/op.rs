@@ -6,27 +6,27 @@
 use std::slice::from_ref;
 
 use bytes::{Buf, Bytes};
+use kvorum_keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{LATEST_LEVEL, RULES_ACROSS_SLOTS_LEVEL};
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::cluster::{LATEST_LEVEL, RULES_ACROSS_SLOTS_LEVEL};
-#[cfg(test)]
-use crate::command::allocation_tests::Watch;
-use crate::command::families::{self, Extent};
-use crate::command::forecast::is_amplifying;
-use crate::command::outline::{Outline, split_word};
-use crate::command::parse::Argv;
-pub use crate::command::spec::{
+#[cfg(debug_assertions)]
+use crate::bound_check::Watch;
+use crate::families::{self, Extent};
+use crate::forecast::is_amplifying;
+use crate::outline::{Outline, split_word};
+use crate::parse::Argv;
+pub use crate::spec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
     OpWriter, encode,
 };
-use crate::command::spec::{
+use crate::spec::{
     Applier, DbMut, Duration, Occasion, OpHeader, WORK_PER_BODY_BYTE, Wait, argument_ranges, reply_or_error,
 };
-use crate::command::table;
-use crate::keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
-use crate::protocol::{Args, Reply};
-use crate::slot::KeySlot;
+use crate::table;
 
 /// Hashing a longer key takes longer than what it would save.
 const WARMED_KEY_BYTES_MAX: usize = 256;
@@ -113,7 +113,7 @@ pub fn extra_bytes_max(batch: &[u8]) -> usize {
 
 /// Like [`extra_bytes_max`], for a batch that is next to be applied to `keyspace`. An op such as LREM or
 /// ZREMRANGEBYSCORE then counts by the size of its keys, which is small in most applications.
-pub(crate) fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
+pub fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
     let bytes = extra_bytes_max(batch);
     // § Such ops could put a large value under a key that is small now.
     let brings_values = |op: Outline<'_>| {
@@ -164,7 +164,7 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
 }
 
 /// The work of the op's first sample, if it has one and that is late.
-pub(crate) fn late_sample_bytes(op: Outline<'_>, keyspace: &Keyspace) -> usize {
+pub fn late_sample_bytes(op: Outline<'_>, keyspace: &Keyspace) -> usize {
     let Some(row) = table::row_of(op.header.code).filter(|_| adds_samples(op)) else { return 0 };
     families::revision_bytes(row.name, op.words().take(2), |key| keyspace.stored_series(key, op.header.database))
 }
@@ -187,7 +187,7 @@ fn may_visit_pending(op: Outline<'_>) -> bool {
 }
 
 /// Like [`extra_bytes_max`], for removing the hash fields that the ops find due at `stamp`.
-pub(crate) fn expiry_bytes(batch: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> usize {
+pub fn expiry_bytes(batch: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> usize {
     if !keyspace.has_expiring_fields() {
         return 0;
     }
@@ -229,7 +229,7 @@ pub fn apply_or_wait(
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
 ) -> Applied<()> {
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     let _watch = Watch::begin(op, entry.level, keyspace, reply);
     try_apply(op, position, entry, keyspace, reply, wait)
         .expect("the log's checksums held, so the body is what plan wrote")
@@ -326,13 +326,14 @@ fn split_joint(op: &Op) -> (Vec<KeySlot>, Bytes) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::command::errors::WireError;
-    use crate::command::parse::SHARED_VALUE_BYTES_MIN;
-    use crate::keyspace::{Bucket, HashSecret, SlotState, Value};
-    use crate::protocol::OwnedArgs;
     use bytes::BytesMut;
+    use kvorum_keyspace::{Bucket, HashSecret, SlotState, Value};
+    use kvorum_protocol::OwnedArgs;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::errors::WireError;
+    use crate::parse::SHARED_VALUE_BYTES_MIN;
 
     fn key_slot() -> KeySlot {
         KeySlot::of_key(b"k")

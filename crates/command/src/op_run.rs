@@ -10,17 +10,17 @@ mod tests;
 use std::ops::Range;
 use std::slice::from_ref;
 
+use kvorum_keyspace::{Applied, Bucket, INSERTED_AT_ONCE, Keyspace, Position};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-#[cfg(test)]
-use crate::command::allocation_tests::Watch;
-use crate::command::errors::WireError;
-use crate::command::op::EntryFacts;
-use crate::command::outline::{Outline, split_word};
-use crate::command::spec::{DbMut, LOCKED_BYTES_MAX, Occasion, Op, RunApplier, WORK_PER_BODY_BYTE};
-use crate::command::table;
-use crate::keyspace::{Applied, Bucket, INSERTED_AT_ONCE, Keyspace, Position};
-use crate::protocol::Reply;
+#[cfg(debug_assertions)]
+use crate::bound_check::Watch;
+use crate::errors::WireError;
+use crate::op::EntryFacts;
+use crate::outline::{Outline, split_word};
+use crate::spec::{DbMut, LOCKED_BYTES_MAX, Occasion, Op, RunApplier, WORK_PER_BODY_BYTE};
+use crate::table;
 
 /// § A longer op is applied alone, so that a whole run holds its lock only briefly.
 const BODY_BYTES_MAX: usize = LOCKED_BYTES_MAX / WORK_PER_BODY_BYTE / INSERTED_AT_ONCE;
@@ -64,7 +64,7 @@ impl OpRuns {
             && let Some(applier) = table::run_applier(op.code)
             && let Some(run) = OpRun::find(applier, Outline::of(op), later_ops, (self.end - position.op) as usize)
         {
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             let _watch = Watch::begin(op, entry.level, keyspace, reply);
             if let Applied::Done(result) = run.apply(position, entry, keyspace, &mut self.replies[..run.len()]) {
                 (self.error, self.unanswered) = (result.err(), 0..run.len());

@@ -1,13 +1,13 @@
 //! What can be told about an op without applying it. The waiters of blocking commands are woken by this.
 
 use bytes::BytesMut;
+use kvorum_keyspace::rdb::file::shown_key;
+use kvorum_keyspace::{Keyspace, Position};
+use kvorum_protocol::slot::KeySlot;
 
-use crate::command::families::Extent;
-use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader, encode};
-use crate::command::table;
-use crate::keyspace::{Keyspace, Position};
-use crate::rdb::file::shown_key;
-use crate::slot::KeySlot;
+use crate::families::Extent;
+use crate::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader, encode};
+use crate::table;
 
 /// A longer word is hardly a key, and hashing it would take long.
 const LOOKED_UP_BYTES_MAX: usize = 4096;
@@ -56,13 +56,15 @@ impl<'a> Outline<'a> {
     }
 
     #[inline]
-    pub(crate) fn follows_links(self) -> bool {
+    #[doc(hidden)]
+    pub fn follows_links(self) -> bool {
         table::row_of(self.header.code).is_some_and(|row| row.follows_links)
     }
 
     /// Adds the key slots that the op reaches through compaction rules if it is applied at `position`. `key_slots` stay
     /// ascending and distinct.
-    pub(crate) fn add_linked(self, keyspace: &Keyspace, position: Position, key_slots: &mut Vec<KeySlot>) {
+    #[doc(hidden)]
+    pub fn add_linked(self, keyspace: &Keyspace, position: Position, key_slots: &mut Vec<KeySlot>) {
         let Some(row) = table::row_of(self.header.code).filter(|row| row.follows_links) else { return };
         let words = self.words().take(usize::try_from(row.keys.last).unwrap_or(usize::MAX));
         let keys = words.step_by(row.keys.step as usize).filter(|key| key.len() <= LOOKED_UP_BYTES_MAX);
@@ -75,7 +77,8 @@ impl<'a> Outline<'a> {
 
     /// The same joint op with only the keys of `key_slots`, which are some of those that it names. `None` unless its
     /// command treats each key by itself, as those do that plain mode splits among groups.
-    pub(crate) fn part(self, key_slots: &[KeySlot]) -> Option<BytesMut> {
+    #[doc(hidden)]
+    pub fn part(self, key_slots: &[KeySlot]) -> Option<BytesMut> {
         let row =
             table::row_of(self.header.code).filter(|row| matches!(row.name, "mset" | "del" | "unlink" | "ts.madd"))?;
         let (width, mut is_kept, mut part) = (row.keys.step as usize, false, BytesMut::new());
@@ -97,21 +100,25 @@ impl<'a> Outline<'a> {
     }
 
     /// Whether this release can apply the op.
-    pub(crate) fn is_known(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_known(self) -> bool {
         table::applier(self.header.code).is_some()
     }
 
-    pub(crate) fn deletes_keys(self) -> bool {
+    #[doc(hidden)]
+    pub fn deletes_keys(self) -> bool {
         table::row_of(self.header.code).is_some_and(|row| row.deletes_keys())
     }
 
-    pub(crate) fn is_flush_or_swap(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_flush_or_swap(self) -> bool {
         let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
         self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())
     }
 
     /// The op's command and first argument, for a message.
-    pub(crate) fn shown(self) -> String {
+    #[doc(hidden)]
+    pub fn shown(self) -> String {
         let name = table::row_of(self.header.code).map_or("a write".to_owned(), |row| row.name.to_uppercase());
         let key = self.words().nth(usize::from(name.contains('|'))).unwrap_or_default();
         format!("{} {}", name.replace('|', " "), shown_key(key))
@@ -140,7 +147,8 @@ impl<'a> Outline<'a> {
     }
 
     /// The words that may be keys: the first alone, if the command has no other. Very long words are left out.
-    pub(crate) fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
+    #[doc(hidden)]
+    pub fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let has_one_key =
             table::row_of(self.header.code).is_some_and(|row| row.keys.last == 1 && row.check_keys.is_none());
         let words = self.words().take(if has_one_key { 1 } else { usize::MAX });

@@ -1,13 +1,14 @@
 //! A request for keys, once it has been routed: how it is planned or read, in one bucket or in several. Hot path.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::sort_lookup_option;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
-use crate::keyspace::{Keyspace, Time};
-use crate::protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
-use crate::slot::KeySlot;
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::families::sort_lookup_option;
+use crate::parse::Argv;
+use crate::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
 
 /// A command and the place of its keys.
 #[derive(Debug, Clone, Copy)]
@@ -71,7 +72,8 @@ impl Target {
 
     /// Like [`Self::read`], but the outcome is also `Due` if the read would hold its locks for long.
     #[inline]
-    pub(crate) fn read_on_worker(
+    #[doc(hidden)]
+    pub fn read_on_worker(
         &self,
         args: &Args<'_>,
         keyspace: &Keyspace,
@@ -87,14 +89,16 @@ impl Target {
 
     /// Whether the read has many keys, or finds further ones as it goes. It cannot work on clones then.
     #[inline]
-    pub(crate) fn may_lock_for_long(&self, args: &Args<'_>) -> bool {
+    #[doc(hidden)]
+    pub fn may_lock_for_long(&self, args: &Args<'_>) -> bool {
         self.has_many_keys(args) || (self.row.check_reach.is_some() && sort_lookup_option(args).is_some())
     }
 
     /// § Such a read is answered in log order. On whatever thread it held its locks otherwise, apply would wait for
     /// them on the worker that sends the group's heartbeats.
     #[inline]
-    pub(crate) fn has_many_keys(&self, args: &Args<'_>) -> bool {
+    #[doc(hidden)]
+    pub fn has_many_keys(&self, args: &Args<'_>) -> bool {
         args.len() > WORKER_WORD_COUNT_MAX && keys_of(self.row, args).nth(WORKER_WORD_COUNT_MAX).is_some()
     }
 

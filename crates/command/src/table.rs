@@ -2,12 +2,13 @@
 
 use std::sync::LazyLock;
 
-use crate::cluster::LATEST_LEVEL;
-use crate::collections::SortedMap;
-use crate::command::errors::WireError;
-use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
-use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run, RunApplier};
-use crate::protocol::Args;
+use kvorum_protocol::Args;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::LATEST_LEVEL;
+
+use crate::errors::WireError;
+use crate::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
+use crate::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run, RunApplier};
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
@@ -87,7 +88,7 @@ pub(super) fn applier(code: OpCode) -> Option<Applier> {
 }
 
 /// The command whose ops have this code; `None` for the ops in `OPS_WITHOUT_A_ROW`.
-pub(crate) fn row_of(code: OpCode) -> Option<&'static Row> {
+pub fn row_of(code: OpCode) -> Option<&'static Row> {
     *TABLE.row_by_code.get(usize::from(code.0))?
 }
 
@@ -193,9 +194,10 @@ fn hash(name: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::command::spec::{Flag, key_positions, keys_of};
-    use crate::protocol::OwnedArgs;
+    use crate::spec::{Flag, key_positions, keys_of};
 
     #[test]
     fn every_command_is_found_in_any_case() {

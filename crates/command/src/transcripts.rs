@@ -3,18 +3,17 @@
 //! The format is described in `tests/transcripts/format.rs`.
 
 use bytes::BytesMut;
+use kvorum_keyspace::{Applied, Change, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::{ArgRange, Args, OwnedArgs, Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
 
 use self::format::{Runner, print_reply, split_words};
-use crate::clock::Timestamp;
-use crate::keyspace::{Applied, Change, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
-use crate::protocol::{ArgRange, Args, OwnedArgs, Protocol, Reply};
-use crate::slot::{KeySlot, Slot};
-
 use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, keys_of, table};
-use crate::command::op;
-use crate::command::spec::{ReadOutcome, Run};
+use crate::op;
+use crate::spec::{ReadOutcome, Run};
 
-#[path = "../../tests/transcripts/format.rs"]
+#[path = "../../../tests/transcripts/format.rs"]
 mod format;
 
 /// Plans, encodes, decodes and applies requests one after the other, as a group of one replica would.

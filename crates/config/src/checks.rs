@@ -15,7 +15,8 @@ const PREFIX_BYTES_MAX: usize = 256;
 
 impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
-    pub(crate) fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
         let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);
         if self.is_socket_only() && node_count > 1 && !self.is_proxy {
             Err("port: a node with peers needs a TCP port, by which they find it".to_owned())
@@ -29,7 +30,8 @@ impl Config {
         }
     }
 
-    pub(crate) fn check_history(&self, storage: Storage) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_history(&self, storage: Storage) -> Result<(), String> {
         if storage == Storage::Memory && !self.history.0.is_zero() {
             return Err("history: it needs storage disk, because with memory no log is written".to_owned());
         }

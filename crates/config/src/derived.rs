@@ -10,7 +10,8 @@ use super::units::{HostPort, Storage};
 const REPLICAS_DEFAULT: u32 = 3;
 
 impl Config {
-    pub(crate) fn spill_directory(&self) -> &PathBuf {
+    #[doc(hidden)]
+    pub fn spill_directory(&self) -> &PathBuf {
         self.spill_dir.as_ref().unwrap_or(&self.data_dir)
     }
 
@@ -24,22 +25,26 @@ impl Config {
     }
 
     /// `port 0`: clients come through the Unix socket, and the node can have no peers.
-    pub(crate) fn is_socket_only(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_socket_only(&self) -> bool {
         self.port == 0 && self.unixsocket.is_some()
     }
 
     /// The last value of one of `parameters`.
-    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
     }
 
     /// The host and the port of the Redis to follow, with a space between them.
-    pub(crate) fn replica_of(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn replica_of(&self) -> Option<&str> {
         self.parameter("replicaof").filter(|words| !words.is_empty())
     }
 
     /// Whether the node's data is to come from a running Redis or Kvorum.
-    pub(crate) fn names_source(&self) -> bool {
+    #[doc(hidden)]
+    pub fn names_source(&self) -> bool {
         self.replica_of().is_some() || !self.standby_of.0.is_empty()
     }
 
@@ -120,7 +125,8 @@ impl Config {
     }
 
     /// True if the node is to found a cluster with other nodes, or to join one.
-    pub(crate) fn names_peers(&self) -> bool {
+    #[doc(hidden)]
+    pub fn names_peers(&self) -> bool {
         self.initial_cluster.len() > 1 || !self.join.is_empty()
     }
 

@@ -5,9 +5,13 @@
 //!   Redis has and Kvorum merely remembers. The ones that take effect at run time are read through [`Tunables`].
 //! * Redis's flags and redis.conf are translated into Kvorum's flags; `directives.rs` has the rule for each name.
 //!
-//! Layer 0: nothing here reads a file or a clock; callers bring the text.
+//! The settings read no file and no clock; callers bring the text. Two folders put settings into effect: [`tls`] holds
+//! certificates and encrypted connections, and [`daemon`] holds logging, signals and service managers.
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod checks;
+pub mod daemon;
 mod derived;
 mod directives;
 mod environment;
@@ -23,7 +27,8 @@ mod sentinel;
 mod syntax;
 mod table;
 mod time_span;
-mod tls;
+pub mod tls;
+mod tls_options;
 mod translate;
 mod units;
 mod url;
@@ -31,20 +36,21 @@ mod zone;
 
 pub use environment::{Environment, setting_in};
 pub use keyspace_events::KeyspaceEvents;
-pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
-pub(crate) use load::{is_setting_variable, load_unchecked, load_with, password_in};
+pub use load::{
+    ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, password_in,
+    unknown_variables,
+};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
-pub(crate) use proxy::{flags_for_proxy, load_proxy, proxy_help};
-pub(crate) use rewrite_redis::with_users;
+pub use proxy::{flags_for_proxy, load_proxy, proxy_help};
+pub use rewrite_redis::with_users;
 pub use syntax::Syntax;
 pub use table::{BufferLimit, ConfigTable, Tunables};
 pub use time_span::TimeSpan;
-pub use tls::{TlsAuthClients, TlsProtocols};
-pub(crate) use translate::Files;
-pub(crate) use units::trim_zone;
+pub use tls_options::{TlsAuthClients, TlsProtocols};
+pub use translate::Files;
 pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
-    Storage, Supervised, YesNo,
+    Storage, Supervised, YesNo, trim_zone,
 };
-pub(crate) use url::{SOURCE_ADDRESS_COUNT_MAX, SourceUrl};
+pub use url::{SOURCE_ADDRESS_COUNT_MAX, SourceUrl};

@@ -17,7 +17,7 @@ use super::environment::{Environment, is_of_others, setting_in, setting_of, vari
 use super::options::{Config, parse_bind};
 use super::persistence::Persistence;
 use super::syntax::Syntax;
-use super::tls::TlsAuthClients;
+use super::tls_options::TlsAuthClients;
 use super::translate::{Files, NO_STANDARD_INPUT, Translation, Translator, usage_error};
 use super::units::Secret;
 
@@ -107,7 +107,7 @@ pub fn load(
 }
 
 /// Like [`load`], and can also follow an `include` with wildcards.
-pub(crate) fn load_with(
+pub fn load_with(
     flags: &[String],
     environment: &Environment<'_>,
     files: Files<'_>,
@@ -118,7 +118,7 @@ pub(crate) fn load_with(
 }
 
 /// Like [`load`], but does not check that the settings fit together. For a caller that does not know all the flags.
-pub(crate) fn load_unchecked(
+pub fn load_unchecked(
     arguments: &[String],
     environment: &Environment<'_>,
     files: Files<'_>,
@@ -237,7 +237,7 @@ fn settle_security(
 
 /// The password in a file, without the line break at its end. § An empty file is refused, because a secret that failed
 /// to mount must not leave the node open.
-pub(crate) fn password_in(path: &Path, read: &ConfigFile<'_>) -> Result<Secret, ConfigError> {
+pub fn password_in(path: &Path, read: &ConfigFile<'_>) -> Result<Secret, ConfigError> {
     let text = read(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains('\n') {
@@ -319,7 +319,7 @@ pub(super) fn setting_names() -> Vec<String> {
 }
 
 /// True if [`load`] reads this environment variable.
-pub(crate) fn is_setting_variable(variable: &str) -> bool {
+pub fn is_setting_variable(variable: &str) -> bool {
     setting_names()
         .iter()
         .map(String::as_str)

@@ -1,9 +1,9 @@
 //! Precedence, messages and defaults of settings; `conf/kvorum.toml` held to the code.
 
 use super::*;
-use crate::config::{Appendfsync, ByteSize, LogLevel};
+use crate::{Appendfsync, ByteSize, LogLevel};
 
-const DOCUMENTED: &str = include_str!("../../conf/kvorum.toml");
+const DOCUMENTED: &str = include_str!("../../../conf/kvorum.toml");
 
 fn load_from(file: &str, environment: &[(&str, &str)], flags: &[&str]) -> Result<LoadedConfig, ConfigError> {
     let lookup = |name: &str| environment.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_string());

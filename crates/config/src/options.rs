@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum, value_parser};
 use super::keyspace_events::KeyspaceEvents;
 use super::syntax::Syntax;
 use super::time_span::TimeSpan;
-use super::tls::{TlsAuthClients, TlsProtocols};
+use super::tls_options::{TlsAuthClients, TlsProtocols};
 use super::units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
     Storage, Supervised, YesNo, is_wildcard, normalized_host, percentiles,

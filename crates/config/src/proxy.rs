@@ -62,7 +62,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
 ];
 
 /// Resolves a proxy's settings. `flags` are the words after `kvorum proxy`.
-pub(crate) fn load_proxy(
+pub fn load_proxy(
     flags: &[String],
     environment: &Environment<'_>,
     files: Files<'_>,
@@ -100,7 +100,7 @@ pub(crate) fn load_proxy(
 }
 
 /// A server's command line without the flags that a proxy refuses, and without their values.
-pub(crate) fn flags_for_proxy(server_flags: &[String]) -> Vec<String> {
+pub fn flags_for_proxy(server_flags: &[String]) -> Vec<String> {
     let mut is_kept = true;
     let keeps = |word: &&String| {
         is_kept = flag_name(word).map_or(is_kept, |name| objection(name).is_none());
@@ -110,7 +110,7 @@ pub(crate) fn flags_for_proxy(server_flags: &[String]) -> Vec<String> {
 }
 
 /// A server's flag as `kvorum proxy --help` shows it.
-pub(crate) fn proxy_help(flag: Arg) -> Arg {
+pub fn proxy_help(flag: Arg) -> Arg {
     let help = match flag.get_long().unwrap_or_default() {
         "join" => "Client addresses of the cluster's servers. Required; one reachable server is enough",
         "bind" => "IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional",

@@ -15,7 +15,7 @@ pub(super) fn rewritten<'a>(text: &str, changes: impl Iterator<Item = (&'a Param
 }
 
 /// The text with the lines of `users`, in the format of an ACL file, at its end in place of its own `user` lines.
-pub(crate) fn with_users(text: &str, users: &str) -> Result<String, String> {
+pub fn with_users(text: &str, users: &str) -> Result<String, String> {
     let end = syntax::lines(text).next().map(|line| line.end).filter(|end| !end.is_empty()).unwrap_or("\n");
     let mut result = String::new();
     for line in syntax::lines(text).filter(|line| name_in(*line).as_deref() != Some("user")) {

@@ -142,7 +142,8 @@ impl ConfigTable {
     }
 
     /// The same for the cluster's prefixes.
-    pub(crate) fn show_spread(&self, prefixes: &[String]) {
+    #[doc(hidden)]
+    pub fn show_spread(&self, prefixes: &[String]) {
         self.values.lock().extend([("spread", prefixes.join(","))]);
     }
 
@@ -153,12 +154,14 @@ impl ConfigTable {
     }
 
     /// `memory-limit`; 0 if it is left to the system.
-    pub(crate) fn memory_limit_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn memory_limit_bytes(&self) -> u64 {
         self.memory_limit_bytes
     }
 
     /// False if the size of the machine's memory is unknown, as in a simulation.
-    pub(crate) fn knows_memory(&self) -> bool {
+    #[doc(hidden)]
+    pub fn knows_memory(&self) -> bool {
         self.memory_bytes > 0
     }
 
@@ -202,7 +205,8 @@ impl ConfigTable {
 
     /// Checks the changes as [`Self::set`] does, but changes nothing. Returns the cluster-wide ones, normalized, and
     /// the rest as they were given.
-    pub(crate) fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
+    #[doc(hidden)]
+    pub fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
         let next = self.validated(&self.values.lock(), changes)?;
         let (mut shared, mut own) = (ClusterValues::new(), Vec::new());
         for change in changes {
@@ -215,19 +219,22 @@ impl ConfigTable {
     }
 
     /// The current values of the cluster-wide parameters. A percentage stays a percentage.
-    pub(crate) fn cluster_values(&self) -> ClusterValues {
+    #[doc(hidden)]
+    pub fn cluster_values(&self) -> ClusterValues {
         let values = self.values.lock();
         cluster_wide().map(|row| (row.name.to_owned(), values[row.name].clone())).collect()
     }
 
     /// Whether one of Redis's directives that has no flag of its own sets this parameter, under either of its names.
-    pub(crate) fn is_directive_of(config: &Config, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_directive_of(config: &Config, name: &str) -> bool {
         config.parameters.iter().any(|(given, _)| find(given).is_ok_and(|row| row.name == name))
     }
 
     /// Sets every cluster-wide parameter to its value in `shared`, or else to its default. A newer release may have
     /// written `shared`: unknown names are ignored, and the reasons for skipping invalid values are returned.
-    pub(crate) fn adopt(&self, shared: &ClusterValues) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn adopt(&self, shared: &ClusterValues) -> Vec<String> {
         static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
         let mut values = self.values.lock();
         let (mut next, mut errors) = (values.clone(), Vec::new());
@@ -249,7 +256,8 @@ impl ConfigTable {
     }
 
     /// Like [`Self::rewritten`], and also returns the cluster-wide values that it wrote.
-    pub(crate) fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
+    #[doc(hidden)]
+    pub fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
         let values = self.values.lock();
         let changed = self.changed.lock();
         let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));

@@ -36,7 +36,7 @@ fn names_and_aliases_are_unique() {
 
 #[test]
 fn every_file_key_is_a_setting() {
-    let settings = crate::config::load::setting_names();
+    let settings = crate::load::setting_names();
     for key in PARAMETERS.iter().filter_map(|row| row.file_key) {
         assert!(settings.iter().any(|name| name == key), "{key}");
     }
@@ -45,7 +45,7 @@ fn every_file_key_is_a_setting() {
 #[test]
 fn every_setting_of_the_file_can_be_asked_for_by_its_name() {
     let table = table();
-    for name in crate::config::load::setting_names() {
+    for name in crate::load::setting_names() {
         // That URL holds another cluster's password.
         assert_eq!(get(&table, &name).len(), usize::from(name != "standby-of"), "{name}");
     }
@@ -262,7 +262,7 @@ fn the_clusters_values_replace_the_nodes_own_and_unusable_ones_are_skipped() {
 
 #[test]
 fn a_cluster_wide_parameter_has_a_flag_or_a_directive_of_its_name() {
-    use crate::config::directives::{Rule, rule_of};
+    use crate::directives::{Rule, rule_of};
     for row in cluster_wide() {
         assert!(row.file_key == Some(row.name) || rule_of(row.name) == Some(Rule::Parameter), "{}", row.name);
     }
@@ -332,7 +332,7 @@ fn rewrite_writes_changed_settings_and_the_result_loads() {
 
 fn loaded(text: &str) -> Config {
     let words = ["--config".to_string(), "x".to_string()];
-    crate::config::load(&words, &|_| None, &|_| Ok(text.to_string())).unwrap().config
+    crate::load(&words, &|_| None, &|_| Ok(text.to_string())).unwrap().config
 }
 
 #[test]

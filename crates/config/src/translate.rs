@@ -26,7 +26,7 @@ pub(super) const NO_STANDARD_INPUT: &str = "settings cannot be read from standar
 
 /// Access to config files.
 #[derive(Clone, Copy)]
-pub(crate) struct Files<'a> {
+pub struct Files<'a> {
     pub read: &'a ConfigFile<'a>,
     /// Reads `requirepass-file`. Its errors never quote the file.
     pub read_secret: &'a ConfigFile<'a>,

@@ -1,9 +1,9 @@
 //! redis.conf and Redis's flags, from the text to the settings and back through CONFIG REWRITE.
 
 use super::*;
-use crate::config::load::load_with;
-use crate::config::parameters::PARAMETERS;
-use crate::config::{Appendfsync, ConfigTable, LoadedConfig, LogLevel};
+use crate::load::load_with;
+use crate::parameters::PARAMETERS;
+use crate::{Appendfsync, ConfigTable, LoadedConfig, LogLevel};
 
 /// `files` are names and texts; `words` are separated by `|`.
 fn start(files: &[(&str, &str)], words: &str) -> Result<LoadedConfig, ConfigError> {

@@ -327,7 +327,7 @@ display_as_clap_word!(
 
 /// § Removes white space and invisible marks from both ends of a zone's name. Names that look alike must be one
 /// zone, or a group would seem to be spread while its majority is in one place.
-pub(crate) fn trim_zone(name: &str) -> &str {
+pub fn trim_zone(name: &str) -> &str {
     let is_invisible = |c| matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
     name.trim_matches(|c: char| c.is_whitespace() || is_invisible(c))
 }

@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use crate::config::{HostPort, Secret};
+use crate::{HostPort, Secret};
 
 pub const SOURCE_ADDRESS_COUNT_MAX: usize = 16;
 const CLUSTER_URL_BYTES_MAX: usize = 8 << 10;

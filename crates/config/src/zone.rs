@@ -1,6 +1,6 @@
 //! What `availability-zone` may be.
 
-use crate::config::units::trim_zone;
+use crate::units::trim_zone;
 
 const ZONE_BYTES_MAX: usize = 255;
 

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_keyspace::{HashSecret, Keyspace};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::log::RealDisk;
+use kvorum_raft::log::fuzzing::blocks;
+use kvorum_raft::snapshot::{SnapshotWriter, put_block, put_end, verify};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::group::state_machine::{empty_head, load as load_snapshot};
-use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::log::RealDisk;
-use crate::raft::log::fuzzing::blocks;
-use crate::raft::snapshot::{SnapshotWriter, put_block, put_end, verify};
-use crate::slot::KeySlot;
+use crate::state_machine::{empty_head, load as load_snapshot};
 
 thread_local! {
     // Reused, because creating a keyspace takes longer than running an input.
@@ -64,7 +64,7 @@ fn write<'a>(path: &Path, blocks: impl Iterator<Item = &'a [u8]>) {
     let _ = std::fs::remove_file(path);
     let mut writer = SnapshotWriter::create(&RealDisk, path).expect("creates");
     blocks.for_each(|block| writer.block(block).expect("writes"));
-    writer.finish(crate::raft::known_level()).expect("finishes");
+    writer.finish(kvorum_raft::known_level()).expect("finishes");
 }
 
 fn load(path: &Path, keyspace: &Keyspace) -> bool {

@@ -5,19 +5,21 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::store::Keyspace;
+use crate::storage::Bucket;
+use crate::store::Keyspace;
 
 impl Keyspace {
     /// Panics if something is attached already.
-    pub(crate) fn attach(&self, state: Arc<dyn Any + Send + Sync>) {
+    #[doc(hidden)]
+    pub fn attach(&self, state: Arc<dyn Any + Send + Sync>) {
         assert!(self.context.attached.set(state).is_ok(), "a keyspace has one attachment");
     }
 }
 
 impl Bucket {
     /// What is attached to the bucket's keyspace, and the bucket's database.
-    pub(crate) fn attached<T: Any>(&self) -> Option<(&T, u8)> {
+    #[doc(hidden)]
+    pub fn attached<T: Any>(&self) -> Option<(&T, u8)> {
         Some((self.context.attached.get()?.downcast_ref()?, self.database))
     }
 }

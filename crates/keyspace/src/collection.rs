@@ -3,15 +3,15 @@
 //! Snapshots, moves, digests and memory accounting know no more than this. What the elements mean is the business of
 //! the types in `types/`. A collection whose trees are all empty does not exist: its key is removed.
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::memory::allocated;
-use crate::keyspace::shape::{Encoding, Shape, ValueType};
-use crate::keyspace::tree::{Leaf, Tree};
-use crate::keyspace::types::hash;
+use crate::memory::allocated;
+use crate::shape::{Encoding, Shape, ValueType};
+use crate::tree::{Leaf, Tree};
+use crate::types::hash;
 
 /// The most trees of one collection.
 pub const PARTS_MAX: usize = 16;
@@ -19,7 +19,7 @@ pub const PARTS_MAX: usize = 16;
 const LEVEL_2_PARTS_MAX: usize = 8;
 
 /// The types' functions that insert several elements need no temporary allocation for this many.
-pub(crate) const INSERTED_AT_ONCE: usize = 16;
+pub const INSERTED_AT_ONCE: usize = 16;
 
 /// One value for each of the elements that are inserted together.
 pub(crate) type PerElement<T> = SmallVec<[T; INSERTED_AT_ONCE]>;
@@ -77,7 +77,8 @@ impl Collection {
     }
 
     /// The lowest feature level at which the collection may be stored.
-    pub(crate) fn level(&self) -> u16 {
+    #[doc(hidden)]
+    pub fn level(&self) -> u16 {
         let has_later_parts = self.parts.iter().skip(LEVEL_2_PARTS_MAX).any(|part| !part.is_empty());
         self.value_type().level().max(if has_later_parts { 3 } else { 1 })
     }
@@ -126,7 +127,8 @@ impl Collection {
     }
 
     /// How many elements are due at `stamp`.
-    pub(crate) fn due_count(&self, stamp: Timestamp) -> usize {
+    #[doc(hidden)]
+    pub fn due_count(&self, stamp: Timestamp) -> usize {
         if self.next_expiry().is_some_and(|at| at <= stamp) { hash::due_count(self, stamp) } else { 0 }
     }
 
@@ -173,7 +175,8 @@ impl Collection {
         (0..PARTS_MAX).all(|number| self.part(number).is_same(other.part(number)))
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
         let spilled = if self.parts.spilled() { allocated(self.parts.capacity() * size_of::<Tree>()) } else { 0 };
         allocated(size_of::<Self>()) + spilled + self.parts.iter().map(Tree::memory_bytes).sum::<usize>()
     }

@@ -1,8 +1,9 @@
 //! Collections and databases in snapshots, moves, digests and the counters, with seeded random edits.
 
-use crate::clock::Timestamp;
-use crate::keyspace::*;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::*;
 
 struct Replica {
     keyspace: Keyspace,

@@ -2,12 +2,13 @@
 //!
 //! For telling replicas that have diverged, not for defence: who chooses the data can make two keyspaces look alike.
 
-use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::dice::mix;
-use crate::keyspace::storage::Record;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{SlotState, Value};
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::collection::MemberHasher;
+use crate::dice::mix;
+use crate::storage::Record;
+use crate::store::Keyspace;
+use crate::terms::{SlotState, Value};
 
 impl Keyspace {
     /// A digest of the owned data, computed bucket by bucket outside the locks. It takes about as long as a snapshot,
@@ -54,9 +55,10 @@ fn digest_of(record: &Record, database: u8, hasher: MemberHasher) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::clock::Timestamp;
-    use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Value};
-    use crate::slot::KeySlot;
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_runtime::clock::Timestamp;
+
+    use crate::{Applied, HashSecret, Keyspace, Position, SlotState, Value};
 
     fn digest(secret: u64, records: &[(&str, &[u8], Option<i64>)]) -> u64 {
         let keyspace = Keyspace::new(HashSecret([secret; 4]));

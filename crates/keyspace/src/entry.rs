@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::Collection;
-use crate::keyspace::memory::AccessMark;
-use crate::keyspace::shape::{Encoding, Shape, ValueType};
-use crate::keyspace::storage::{Bucket, Record, SharedValue};
-use crate::keyspace::terms::{KeyAddress, Time, Value};
-use crate::keyspace::types::list::List;
+use crate::collection::Collection;
+use crate::memory::AccessMark;
+use crate::shape::{Encoding, Shape, ValueType};
+use crate::storage::{Bucket, Record, SharedValue};
+use crate::terms::{KeyAddress, Time, Value};
+use crate::types::list::List;
 
 /// Longest value Redis embeds in its object header (OBJ_ENCODING_EMBSTR_SIZE_LIMIT).
 const EMBSTR_BYTES_MAX: usize = 44;
@@ -143,7 +143,8 @@ impl<'a> Entry<'a> {
     }
 
     /// Notes that the value is about to be stored under another key too, where it will share this one's memory.
-    pub(crate) fn note_shared(&self) {
+    #[doc(hidden)]
+    pub fn note_shared(&self) {
         self.bucket.context.shared_bytes.fetch_add(self.memory_bytes() as u64, Relaxed);
     }
 

@@ -6,19 +6,19 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::SlotState;
-use crate::slot::{KEY_SLOT_COUNT, KeySlot};
+use crate::scan::KEY_BYTES_PER_LOCK;
+use crate::storage::Bucket;
+use crate::store::Keyspace;
+use crate::terms::SlotState;
 
 /// § Tables searched per hold of a read lock.
 const TABLES_PER_LOCK: usize = 4;
 
 /// Every stored expiry time is later than this.
-pub(crate) const NOTHING_DUE: Timestamp = Timestamp(0);
+pub const NOTHING_DUE: Timestamp = Timestamp(0);
 
 /// A key that is past due, or that has an element which is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,18 +37,21 @@ struct Resume {
 
 impl Keyspace {
     /// While expiry is suspended, ops find nothing due. That is how the writes of another server are replayed.
-    pub(crate) fn set_expiry_suspended(&self, is_suspended: bool) {
+    #[doc(hidden)]
+    pub fn set_expiry_suspended(&self, is_suspended: bool) {
         self.is_expiry_suspended.store(is_suspended, Relaxed);
     }
 
     #[inline]
-    pub(crate) fn is_expiry_suspended(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_expiry_suspended(&self) -> bool {
         self.is_expiry_suspended.load(Relaxed)
     }
 
     /// The time at or before which an op with this stamp finds keys and fields due.
     #[inline]
-    pub(crate) fn due_at(&self, stamp: Timestamp) -> Timestamp {
+    #[doc(hidden)]
+    pub fn due_at(&self, stamp: Timestamp) -> Timestamp {
         if self.is_expiry_suspended() { NOTHING_DUE } else { stamp }
     }
 

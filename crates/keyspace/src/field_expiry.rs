@@ -5,35 +5,38 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 use parking_lot::RwLockWriteGuard;
 
-use crate::clock::Timestamp;
-use crate::keyspace::event::Event;
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Position, SlotState};
-use crate::keyspace::types::hash;
-use crate::slot::KeySlot;
+use crate::event::Event;
+use crate::storage::Bucket;
+use crate::store::Keyspace;
+use crate::terms::{Position, SlotState};
+use crate::types::hash;
 
 /// The most fields that are removed in one hold of a lock. Only a large hash has more. § Replicas must agree on it.
-pub(crate) const FIELDS_PER_STEP: usize = 1024;
+pub const FIELDS_PER_STEP: usize = 1024;
 /// Removing a field takes about as long as copying this many bytes.
-pub(crate) const FIELD_REMOVAL_BYTES: usize = 1024;
+pub const FIELD_REMOVAL_BYTES: usize = 1024;
 
 impl Keyspace {
     /// False if no hash has ever had a field with an expiry.
     #[inline]
-    pub(crate) fn has_expiring_fields(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_expiring_fields(&self) -> bool {
         self.context.has_expiring_elements.load(Relaxed)
     }
 
     /// How many fields have expired since the process started.
-    pub(crate) fn expired_field_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn expired_field_count(&self) -> u64 {
         self.context.expired_fields.load(Relaxed)
     }
 
     /// How many fields a write to the key at `stamp` has to remove one by one.
-    pub(crate) fn due_field_count(&self, key: &[u8], database: u8, stamp: Timestamp) -> usize {
+    #[doc(hidden)]
+    pub fn due_field_count(&self, key: &[u8], database: u8, stamp: Timestamp) -> usize {
         let key_slot = KeySlot::of_key(key);
         if self.cells[key_slot.index()].next_expiry.load(Relaxed) > stamp.0 {
             return 0;
@@ -43,7 +46,8 @@ impl Keyspace {
 
     /// Ahead of the op at `position`: removes the key's due fields but for the last step, which the op takes itself and
     /// records the event for. A snapshot may be taken between two steps, since a replay takes the remaining ones.
-    pub(crate) fn thin_due_fields(&self, key: &[u8], database: u8, stamp: Timestamp, position: Position) {
+    #[doc(hidden)]
+    pub fn thin_due_fields(&self, key: &[u8], database: u8, stamp: Timestamp, position: Position) {
         while self.due_field_count(key, database, stamp) > FIELDS_PER_STEP {
             let cell = &self.cells[KeySlot::of_key(key).index()];
             let mut bucket = cell.bucket.write();
@@ -61,7 +65,8 @@ impl Keyspace {
 
 impl Bucket {
     /// Removes the key if it is due, or else one step of its due fields.
-    pub(crate) fn expire_step(&mut self, key: &[u8], stamp: Timestamp) {
+    #[doc(hidden)]
+    pub fn expire_step(&mut self, key: &[u8], stamp: Timestamp) {
         if self.due_field_count(key, stamp) > FIELDS_PER_STEP {
             self.remove_earliest_fields(key);
             self.notify(Event::Hexpired, key);

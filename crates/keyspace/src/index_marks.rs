@@ -15,17 +15,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use ahash::RandomState;
 use bytes::Bytes;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 
-use crate::keyspace::storage::{Bucket, INDEXED, Record};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::Key;
-use crate::keyspace::terms::SlotState;
-use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use crate::storage::{Bucket, INDEXED, Record};
+use crate::store::Keyspace;
+use crate::terms::Key;
+use crate::terms::SlotState;
 
 /// Beyond either limit, a change makes its bucket stale instead of its key dirty.
-pub(crate) const DIRTY_KEYS_MAX: usize = 32 << 10;
+pub const DIRTY_KEYS_MAX: usize = 32 << 10;
 const DIRTY_BYTES_MAX: usize = 64 << 20;
 /// A value counts for at most this many bytes, since the versions of a large value share most of their memory.
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -59,7 +59,7 @@ struct Marked {
 
 /// The marks that were set since they were last taken.
 #[derive(Debug)]
-pub(crate) struct TakenMarks {
+pub struct TakenMarks {
     /// [`Keyspace::mark_count`] after the last of these marks.
     pub count: u64,
     pub dirty: Vec<(Key, KeySlot)>,
@@ -70,7 +70,7 @@ pub(crate) struct TakenMarks {
 
 /// The dirty keys that wait to be taken.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     pub key_count: usize,
     /// Their size when they were marked.
     pub bytes: usize,
@@ -128,7 +128,8 @@ impl Backlog {
 
 impl Keyspace {
     /// From now on, marks the changes of the keys with these prefixes. No prefixes switch marking off.
-    pub(crate) fn set_indexed_prefixes(&self, mut prefixes: Vec<Bytes>) {
+    #[doc(hidden)]
+    pub fn set_indexed_prefixes(&self, mut prefixes: Vec<Bytes>) {
         prefixes.sort();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let is_on = !prefixes.is_empty();
@@ -140,30 +141,35 @@ impl Keyspace {
         }
     }
 
-    pub(crate) fn set_schemas(&self, list: Option<Arc<dyn Any + Send + Sync>>) {
+    #[doc(hidden)]
+    pub fn set_schemas(&self, list: Option<Arc<dyn Any + Send + Sync>>) {
         let schemas = &self.context.index_marks.schemas;
         schemas.are_set.store(list.is_some(), Relaxed);
         *schemas.list.lock() = list;
     }
 
     #[inline]
-    pub(crate) fn has_schemas(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_schemas(&self) -> bool {
         self.context.index_marks.schemas.are_set.load(Relaxed)
     }
 
     /// § Only for the bounds of writes. They differ between replicas, so apply must not read them.
-    pub(crate) fn schemas<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+    #[doc(hidden)]
+    pub fn schemas<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
         self.context.index_marks.schemas.list.lock().clone()?.downcast().ok()
     }
 
     /// The number of marks so far. § Each mark raises it under the bucket's lock, so it covers every change that a
     /// client may know of. The applied index does not: a chunk is answered before its entry counts as applied.
-    pub(crate) fn mark_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn mark_count(&self) -> u64 {
         self.context.index_marks.count.load(Acquire)
     }
 
     #[inline]
-    pub(crate) fn index_backlog(&self) -> Backlog {
+    #[doc(hidden)]
+    pub fn index_backlog(&self) -> Backlog {
         let marks = &self.context.index_marks;
         Backlog {
             key_count: marks.dirty_count.load(Relaxed),
@@ -173,17 +179,20 @@ impl Keyspace {
         }
     }
 
-    pub(crate) fn limit_index_backlog(&self, bytes_max: usize) {
+    #[doc(hidden)]
+    pub fn limit_index_backlog(&self, bytes_max: usize) {
         self.context.index_marks.backlog_bytes_max.store(bytes_max.min(DIRTY_BYTES_MAX / 8), Relaxed);
     }
 
     /// Such an index would keep each record that defragmentation moves, beside its copy.
-    pub(crate) fn note_overdue_indexes(&self, count: usize) {
+    #[doc(hidden)]
+    pub fn note_overdue_indexes(&self, count: usize) {
         self.context.index_marks.overdue_count.store(count, Relaxed);
     }
 
     /// No op may be applied until the caller has read the marked keys.
-    pub(crate) fn take_marks(&self) -> TakenMarks {
+    #[doc(hidden)]
+    pub fn take_marks(&self) -> TakenMarks {
         let marks = &self.context.index_marks;
         let mut marked = marks.marked.lock();
         marks.dirty_count.store(0, Relaxed);

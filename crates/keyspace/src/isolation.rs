@@ -4,9 +4,10 @@
 //! marks are cleared after the last. A read that meets a busy bucket goes through the log instead, so no lock is held
 //! for the whole transaction. Snapshots and slot moves ignore the marks: they go by each op's own position.
 
-use crate::keyspace::store::Keyspace;
-use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::store::Keyspace;
 
 /// The buckets are busy until this is dropped.
 #[derive(Debug)]
@@ -39,9 +40,10 @@ impl Drop for Isolation<'_> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::hash_secret::HashSecret;
+
     use super::*;
-    use crate::hash_secret::HashSecret;
-    use crate::keyspace::terms::SlotState;
+    use crate::terms::SlotState;
 
     #[test]
     fn a_busy_bucket_is_read_neither_alone_nor_with_others() {

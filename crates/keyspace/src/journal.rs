@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::keyspace::event::Event;
-use crate::keyspace::storage::{Bucket, Context};
-use crate::keyspace::store::Keyspace;
+use crate::event::Event;
+use crate::storage::{Bucket, Context};
+use crate::store::Keyspace;
 
 /// The most memory that untaken changes may hold: about a million events on short keys.
 pub const JOURNAL_BYTES_MAX: usize = 64 << 20;
@@ -136,10 +136,11 @@ impl Drop for Listening {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::keyspace::{Eviction, HashSecret, Value};
-    use crate::slot::KeySlot;
+    use crate::{Eviction, HashSecret, Value};
 
     fn changes_of(keyspace: &Keyspace, change: impl FnOnce(&mut Bucket)) -> Vec<Change> {
         keyspace.change(KeySlot::of_key(b"k"), |bucket| change(bucket.database_mut(3)));

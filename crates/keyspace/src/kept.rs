@@ -3,37 +3,39 @@
 //! § A bucket that is not owned is never read. A staged collection can be half spliced, and reading it could panic.
 
 use bytes::Bytes;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::{Collection, MemberHasher};
-use crate::keyspace::shape::{Encoding, ValueType};
-use crate::keyspace::storage::Record;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::KeyAddress;
-use crate::keyspace::types::hash::Field;
-use crate::slot::KeySlot;
+use crate::collection::{Collection, MemberHasher};
+use crate::shape::{Encoding, ValueType};
+use crate::storage::Record;
+use crate::store::Keyspace;
+use crate::terms::KeyAddress;
+use crate::types::hash::Field;
 
 /// One version of a key. It shares the keyspace's memory, unless it is tiny.
 #[derive(Debug, Clone)]
-pub(crate) struct KeptRecord {
+pub struct KeptRecord {
     record: Record,
     key_slot: KeySlot,
 }
 
 /// A record during a walk, which is cloned only if it is wanted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WalkedRecord<'a> {
+pub struct WalkedRecord<'a> {
     record: &'a Record,
     key_slot: KeySlot,
 }
 
 impl Keyspace {
-    pub(crate) fn member_hasher(&self) -> MemberHasher {
+    #[doc(hidden)]
+    pub fn member_hasher(&self) -> MemberHasher {
         self.context.member_hasher
     }
 
     /// The key's record, due or not, if it holds this type.
-    pub(crate) fn keep(&self, key_slot: KeySlot, key: &[u8], value_type: ValueType) -> Option<KeptRecord> {
+    #[doc(hidden)]
+    pub fn keep(&self, key_slot: KeySlot, key: &[u8], value_type: ValueType) -> Option<KeptRecord> {
         self.read_owned(key_slot, 0, |bucket| {
             let record = bucket.record(bucket.find(bucket.hash(key), key).ok()?);
             WalkedRecord { record, key_slot }.keep(value_type)
@@ -42,7 +44,8 @@ impl Keyspace {
 
     /// Shows the bucket's records to `visit` in the order of their hashes, from the hash `from` on. If `visit` returns
     /// false, the walk stops, and the result is the hash of that record.
-    pub(crate) fn walk_records(
+    #[doc(hidden)]
+    pub fn walk_records(
         &self,
         key_slot: KeySlot,
         from: u32,

@@ -17,6 +17,11 @@
 //! | `transfer/` | snapshots, backups and slot moves |
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
 //! | `scan`, `expiry`, `field_expiry`, `digest` | walks over all keys, and over due fields |
+//!
+//! Two folders build on all of this. [`rdb`] is Redis's format for values and for whole files. [`spill`] keeps the files
+//! that hold cold strings, and is the only part that is not pure.
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod attached;
 mod cold;
@@ -38,10 +43,12 @@ mod links;
 mod locked;
 mod memory;
 mod murmur;
+pub mod rdb;
 mod scan;
 mod scratch;
 mod shape;
 mod source_flush;
+pub mod spill;
 mod storage;
 mod store;
 mod terms;
@@ -51,38 +58,38 @@ mod transfer;
 mod tree;
 pub mod types;
 
-pub(crate) use cold::{
-    ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, Run, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Segment, Swap,
-    Urgency, Usage,
+pub use cold::{
+    ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Swap, Urgency,
 };
-pub(crate) use collection::INSERTED_AT_ONCE;
-pub use collection::{Collection, CollectionType, MemberHasher};
+pub(crate) use cold::{Run, Segment, Usage};
+pub use collection::{Collection, CollectionType, INSERTED_AT_ONCE, MemberHasher};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
 pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
-pub use expiry::DueKey;
-pub(crate) use expiry::NOTHING_DUE;
-pub(crate) use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
-pub(crate) use index_marks::{DIRTY_KEYS_MAX, TakenMarks};
+pub use expiry::{DueKey, NOTHING_DUE};
+pub use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
+pub use index_marks::{DIRTY_KEYS_MAX, TakenMarks};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
-pub(crate) use kept::KeptRecord;
+pub use kept::KeptRecord;
 pub use locked::{LockedBuckets, ReadBuckets};
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use memory::draw_anew;
 pub use memory::{DefragmentCursor, MarkSettings, Relocation, Turnover};
-pub(crate) use murmur::murmur_hash_64a;
+pub use murmur::murmur_hash_64a;
 pub use scan::ScanCursor;
 pub use scratch::{NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
-pub use storage::{Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, SubTable, WrongType};
-pub(crate) use storage::{ExportHolder, Signature};
+pub use storage::{
+    Bucket, DATABASE_COUNT, ExportHolder, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, Signature, SubTable,
+    WrongType,
+};
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
-pub(crate) use terms::Key;
-pub use terms::{Applied, KeyAddress, Marking, Position, SlotState, Time, Value};
+pub use terms::{Applied, Key, KeyAddress, Marking, Position, SlotState, Time, Value};
 
-pub use crate::hash_secret::HashSecret;
-pub use transfer::{BucketExport, Delta, Encoded, Image, ImageKey, ImportError, SnapshotCapture};
-pub(crate) use transfer::{ParkedCapture, ReadAhead};
+pub use kvorum_runtime::hash_secret::HashSecret;
+pub use transfer::{
+    BucketExport, Delta, Encoded, Image, ImageKey, ImportError, ParkedCapture, ReadAhead, SnapshotCapture,
+};
 pub use tree::{Elements, Tree};

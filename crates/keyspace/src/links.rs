@@ -8,17 +8,18 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::KeySlot;
 
-use crate::keyspace::entry::Entry;
-use crate::keyspace::locked::ReadBuckets;
-use crate::keyspace::storage::{Bucket, DATABASE_COUNT};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::Position;
-use crate::keyspace::types::time_series::TimeSeries;
-use crate::slot::KeySlot;
+use crate::entry::Entry;
+use crate::locked::ReadBuckets;
+use crate::storage::{Bucket, DATABASE_COUNT};
+use crate::store::Keyspace;
+use crate::terms::Position;
+use crate::types::time_series::TimeSeries;
 
 impl Keyspace {
-    pub(crate) fn links_across_slots(&self) -> bool {
+    #[doc(hidden)]
+    pub fn links_across_slots(&self) -> bool {
         self.owned.iter().all(|word| word.load(Relaxed) == u64::MAX) && !self.is_copy_of_part.load(Relaxed)
     }
 
@@ -26,7 +27,8 @@ impl Keyspace {
     ///
     /// § A replay finds the same ones, unless the key's bucket is past the op. Then the op is skipped, and the snapshot
     /// has its other buckets from after the op too (`capture.rs`).
-    pub(crate) fn linked_key_slots(&self, key: &[u8], database: u8, position: Position) -> Vec<KeySlot> {
+    #[doc(hidden)]
+    pub fn linked_key_slots(&self, key: &[u8], database: u8, position: Position) -> Vec<KeySlot> {
         self.read(KeySlot::of_key(key), |outer| {
             let bucket = outer.database(database).filter(|_| outer.position < position);
             bucket.map_or_else(Vec::new, |bucket| self.key_slots_linked_to(key, bucket))
@@ -34,12 +36,8 @@ impl Keyspace {
     }
 
     /// Like [`Self::read_together`], for the buckets of a key and of the keys that it is linked to.
-    pub(crate) fn read_linked<R>(
-        &self,
-        key: &[u8],
-        database: u8,
-        mut read: impl FnMut(&ReadBuckets<'_>) -> R,
-    ) -> Option<R> {
+    #[doc(hidden)]
+    pub fn read_linked<R>(&self, key: &[u8], database: u8, mut read: impl FnMut(&ReadBuckets<'_>) -> R) -> Option<R> {
         let mut key_slots = vec![KeySlot::of_key(key)];
         loop {
             let attempt = self.read_together(&key_slots, database, |buckets| {
@@ -56,13 +54,15 @@ impl Keyspace {
     }
 
     /// The key slots that hold time series.
-    pub(crate) fn key_slots_with_series(&self) -> impl Iterator<Item = KeySlot> {
+    #[doc(hidden)]
+    pub fn key_slots_with_series(&self) -> impl Iterator<Item = KeySlot> {
         let has_series = |outer: &Bucket| outer.databases().any(Bucket::has_series);
         KeySlot::all().filter(move |key_slot| self.keys_in_slot(*key_slot) > 0 && self.read(*key_slot, has_series))
     }
 
     /// The sources and destinations of the first rules across key slots. § This may visit every series.
-    pub(crate) fn rules_across_slots(&self, count_max: usize) -> Vec<[Bytes; 2]> {
+    #[doc(hidden)]
+    pub fn rules_across_slots(&self, count_max: usize) -> Vec<[Bytes; 2]> {
         let mut rules = Vec::new();
         let in_databases = |key_slot| (0..DATABASE_COUNT as u8).map(move |database| (key_slot, database));
         for (key_slot, database) in self.key_slots_with_series().flat_map(in_databases) {

@@ -9,13 +9,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kvorum_protocol::slot::KeySlot;
 use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 use smallvec::SmallVec;
 
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Applied, Position, SlotState};
-use crate::slot::KeySlot;
+use crate::storage::Bucket;
+use crate::store::Keyspace;
+use crate::terms::{Applied, Position, SlotState};
 
 /// How often a read that waits for a lock checks whether the holder has turned out to be a bulk write.
 pub(super) const LOCK_POLL: Duration = Duration::from_micros(500);
@@ -81,17 +81,20 @@ impl Keyspace {
     }
 
     /// For the op under way in [`Self::apply_together`]: until it ends, reads of its buckets go through the log.
-    pub(crate) fn begin_bulk_write(&self) {
+    #[doc(hidden)]
+    pub fn begin_bulk_write(&self) {
         self.is_in_bulk_write.store(true, Relaxed);
     }
 
     /// Whether an entry is being applied that may lock all buckets for a second, as a DEL of a million keys does.
     #[inline]
-    pub(crate) fn is_in_wide_entry(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_in_wide_entry(&self) -> bool {
         self.is_in_wide_entry.load(Relaxed)
     }
 
-    pub(crate) fn set_in_wide_entry(&self, is_in: bool) {
+    #[doc(hidden)]
+    pub fn set_in_wide_entry(&self, is_in: bool) {
         self.is_in_wide_entry.store(is_in, Relaxed);
     }
 
@@ -123,7 +126,8 @@ impl<'a> LockedBuckets<'a> {
         &self.guards[0]
     }
 
-    pub(crate) fn keyspace(&self) -> &'a Keyspace {
+    #[doc(hidden)]
+    pub fn keyspace(&self) -> &'a Keyspace {
         self.keyspace
     }
 
@@ -151,7 +155,8 @@ impl<'a> LockedBuckets<'a> {
 }
 
 impl ReadBuckets<'_> {
-    pub(crate) fn has_bucket_of(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has_bucket_of(&self, key: &[u8]) -> bool {
         self.key_slots.binary_search(&KeySlot::of_key(key)).is_ok()
     }
 
@@ -173,7 +178,7 @@ fn index_of(key: &[u8], key_slots: &[KeySlot]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{DefragmentCursor, HashSecret, Relocation};
+    use crate::{DefragmentCursor, HashSecret, Relocation};
 
     #[test]
     fn neither_a_read_nor_defragmentation_waits_for_a_wide_entry() {

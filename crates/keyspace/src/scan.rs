@@ -12,13 +12,13 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 
-use crate::keyspace::dice::Dice;
-use crate::keyspace::entry::Entry;
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{KeyAddress, SlotState, Time};
-use crate::slot::{KEY_SLOT_COUNT, KeySlot};
+use crate::dice::Dice;
+use crate::entry::Entry;
+use crate::storage::Bucket;
+use crate::store::Keyspace;
+use crate::terms::{KeyAddress, SlotState, Time};
 
 const RANDOM_TRIES_MAX: u64 = 100;
 /// § The key that reaches this is the last one passed under one hold of a read lock, or the last one of its hash.
@@ -39,7 +39,8 @@ impl ScanCursor {
     }
 
     /// Whether the scan from `earlier` has begun that cursor's key slot again, and is still in it.
-    pub(crate) fn has_restarted(self, earlier: Self) -> bool {
+    #[doc(hidden)]
+    pub fn has_restarted(self, earlier: Self) -> bool {
         let [own, other] = [self, earlier].map(|cursor| cursor.0 as u32);
         self.0 >> 32 == earlier.0 >> 32 && own != 0 && other != 0 && (own ^ other) & TAG_MASK != 0
     }

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 
 use ahash::RandomState;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::hash_secret::HashSecret;
 
-use crate::hash_secret::HashSecret;
-use crate::keyspace::entry::Lookup;
-use crate::keyspace::storage::{Bucket, Context, TableRef};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Key, SlotState, Time};
-use crate::keyspace::transfer::Restored;
-use crate::slot::{KeySlot, Slot};
+use crate::entry::Lookup;
+use crate::storage::{Bucket, Context, TableRef};
+use crate::store::Keyspace;
+use crate::terms::{Key, SlotState, Time};
+use crate::transfer::Restored;
 
 /// Each key with the number of the last entry that has loaded it.
 type Keys = HashMap<Key, u64, RandomState>;
@@ -48,18 +48,21 @@ impl Scratch {
     }
 
     /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
-    pub(crate) fn begin_entry(&mut self, entry: u64) {
+    #[doc(hidden)]
+    pub fn begin_entry(&mut self, entry: u64) {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
     }
 
     /// § An op must follow the same links on the copy as on the source; see `links.rs`. Its peak must include
     /// the same fetches.
-    pub(crate) fn link_like(&self, source: &Keyspace) {
+    #[doc(hidden)]
+    pub fn link_like(&self, source: &Keyspace) {
         self.keyspace.is_copy_of_part.store(!source.links_across_slots(), Relaxed);
         self.keyspace.set_any_replica_spills(source.does_any_replica_spill());
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
         self.loaded.is_empty() && !self.has_all
     }
 
@@ -74,7 +77,8 @@ impl Scratch {
     }
 
     /// Whether the key is available, and so may differ from the source's.
-    pub(crate) fn holds(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn holds(&self, key: &[u8]) -> bool {
         let in_key_slot = |keys: &Option<Keys>| keys.as_ref().is_none_or(|keys| keys.contains_key(key));
         self.has_all || (!self.loaded.is_empty() && self.loaded.get(&KeySlot::of_key(key)).is_some_and(in_key_slot))
     }
@@ -126,7 +130,8 @@ impl Scratch {
     }
 
     /// Forgets the keys that were last loaded before `entry`. § Only if all keys were loaded one by one.
-    pub(crate) fn forget_before(&mut self, entry: u64) {
+    #[doc(hidden)]
+    pub fn forget_before(&mut self, entry: u64) {
         self.loaded.retain(|key_slot, keys| {
             let keys = keys.as_mut().expect("no key slot was loaded whole");
             for (key, _) in keys.extract_if(|_, loaded| *loaded < entry) {
@@ -156,13 +161,15 @@ impl Scratch {
     }
 
     /// Adds the hits and misses so far to those of `source`.
-    pub(crate) fn pass_on_lookups(&self, source: &Keyspace) {
+    #[doc(hidden)]
+    pub fn pass_on_lookups(&self, source: &Keyspace) {
         let (hits, misses) = self.take_lookups();
         source.context.lookups.own().hits.fetch_add(hits, Relaxed);
         source.context.lookups.own().misses.fetch_add(misses, Relaxed);
     }
 
-    pub(crate) fn take_lookups(&self) -> (u64, u64) {
+    #[doc(hidden)]
+    pub fn take_lookups(&self) -> (u64, u64) {
         self.keyspace.context.lookups.take()
     }
 
@@ -220,9 +227,10 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::keyspace::terms::{Position, Value};
+    use crate::terms::{Position, Value};
 
     fn write(keyspace: &Keyspace, key: &[u8], database: u8, value: Option<&[u8]>) {
         let key_slot = KeySlot::of_key(key);

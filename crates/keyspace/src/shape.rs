@@ -134,12 +134,14 @@ impl ValueType {
     }
 
     /// Whether Redis has the type in a module.
-    pub(crate) fn is_of_module(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_module(self) -> bool {
         !matches!(self, Self::String | Self::List | Self::Set | Self::SortedSet | Self::Hash | Self::Stream)
     }
 
     /// The feature level that introduced the type.
-    pub(crate) fn level(self) -> u16 {
+    #[doc(hidden)]
+    pub fn level(self) -> u16 {
         match self {
             Self::String => 1,
             Self::List | Self::Set | Self::SortedSet | Self::Hash | Self::Stream => 2,

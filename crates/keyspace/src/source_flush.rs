@@ -3,14 +3,15 @@
 //! § With `--spread`, all shards write to the home key slot and the one beside it. A new copy of one shard must not
 //! erase the others' keys, so those two buckets are searched key by key.
 
+use kvorum_protocol::slot::{KeySlot, Spread};
 use parking_lot::RwLockWriteGuard;
 
 use super::{Bucket, DATABASE_COUNT, Keyspace, Position, SlotState};
-use crate::slot::{KeySlot, Spread};
 
 impl Keyspace {
     /// Like [`Self::flush`], for the keys whose key slot in a Redis Cluster `is_flushed` accepts. It may take seconds.
-    pub(crate) fn flush_by_hash(&self, is_flushed: &dyn Fn(KeySlot) -> bool, database: Option<u8>, position: Position) {
+    #[doc(hidden)]
+    pub fn flush_by_hash(&self, is_flushed: &dyn Fn(KeySlot) -> bool, database: Option<u8>, position: Position) {
         let has_all = KeySlot::all().all(is_flushed);
         for key_slot in KeySlot::all() {
             if key_slot <= KeySlot::BESIDE_HOME && Spread::is_on() && !has_all {
@@ -25,7 +26,8 @@ impl Keyspace {
     }
 
     /// Empties one database of a bucket, or all.
-    pub(crate) fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
+    #[doc(hidden)]
+    pub fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
         match database {
             Some(database) => self.flush_database(key_slot, database, position),
             None => self.flush(key_slot, position),
@@ -66,9 +68,10 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::slot::Slot;
+
     use super::*;
-    use crate::keyspace::{HashSecret, ScanCursor, Value};
-    use crate::slot::Slot;
+    use crate::{HashSecret, ScanCursor, Value};
 
     fn check(keyspace: &Keyspace, expected: [&[String]; 2]) {
         for (database, keys) in (0..).zip(expected) {
@@ -84,6 +87,7 @@ mod tests {
 
     #[test]
     fn the_flush_of_one_stream_keeps_the_home_keys_of_the_others() {
+        Spread::isolate_thread();
         Spread::new(&["cache:".to_owned()]).put_into_force().unwrap();
         let (keyspace, at) = (Keyspace::new(HashSecret([1, 2, 3, 4])), |index| Position { index, op: 0 });
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
@@ -111,6 +115,5 @@ mod tests {
         check(&keyspace, [&kept[..], &kept[..]]);
         keyspace.flush_by_hash(&|_| true, None, at(10_002));
         assert_eq!(keyspace.counters().keys, 0);
-        Spread::default().put_into_force().unwrap();
     }
 }

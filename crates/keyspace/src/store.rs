@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
 use parking_lot::RwLock;
 
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::storage::{Bucket, Context, DATABASE_COUNT, ExportHolder, Size, WarmStep, prefetch};
-use crate::keyspace::terms::{Applied, Position, SlotState};
-use crate::keyspace::types::time_series::TimeSeries;
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use crate::storage::{Bucket, Context, DATABASE_COUNT, ExportHolder, Size, WarmStep, prefetch};
+use crate::terms::{Applied, Position, SlotState};
+use crate::types::time_series::TimeSeries;
 
 /// Keys whose memory is fetched together: about as many fetches as a core has under way.
 pub const WARMED_AT_ONCE: usize = 16;
@@ -206,7 +206,8 @@ impl Keyspace {
     }
 
     /// Makes a slot's buckets absent until the next [`Self::set_state`], although its requests still come here.
-    pub(crate) fn hide(&self, slot: Slot) {
+    #[doc(hidden)]
+    pub fn hide(&self, slot: Slot) {
         slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.set_state(SlotState::Absent)));
         self.owned[slot.index() / 64].fetch_or(1 << (slot.index() % 64), Release);
     }
@@ -217,7 +218,8 @@ impl Keyspace {
     }
 
     /// One bit per slot that `owns` is true for.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn owned(&self) -> [u64; SLOT_COUNT / 64] {
         std::array::from_fn(|word| self.owned[word].load(Acquire))
     }
@@ -246,7 +248,8 @@ impl Keyspace {
     }
 
     /// With `--spread`: the keys and bytes at home, if that bucket is owned, and those of the other owned buckets.
-    pub(crate) fn home_and_spread_sizes(&self) -> (Option<(u64, u64)>, (u64, u64)) {
+    #[doc(hidden)]
+    pub fn home_and_spread_sizes(&self) -> (Option<(u64, u64)>, (u64, u64)) {
         // The totals are read under the lock, so that no write at home counts as spread.
         self.read(KeySlot::HOME, |bucket| {
             let is_owned = bucket.state == SlotState::Owned;
@@ -280,12 +283,14 @@ impl Keyspace {
     }
 
     /// Flushed keys, large values and parts of them that wait to be freed.
-    pub(crate) fn unfreed_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn unfreed_count(&self) -> u64 {
         self.context.graveyard.waiting_count()
     }
 
     /// Flushed keys and large values that have been freed since the process started.
-    pub(crate) fn freed_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn freed_count(&self) -> u64 {
         self.context.graveyard.freed_count()
     }
 
@@ -295,12 +300,14 @@ impl Keyspace {
     }
 
     /// The memory of slots that are arriving or frozen, which [`Self::bytes`] leaves out.
-    pub(crate) fn moving_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn moving_bytes(&self) -> u64 {
         count_of(&self.moving_bytes)
     }
 
     /// Tells `holder` of each sub-table that a writer copies, for as long as the holder lives.
-    pub(crate) fn watch_copies(&self, holder: std::sync::Weak<dyn ExportHolder>) {
+    #[doc(hidden)]
+    pub fn watch_copies(&self, holder: std::sync::Weak<dyn ExportHolder>) {
         let mut holders = self.context.export_holders.lock();
         holders.retain(|other| other.strong_count() > 0);
         holders.push(holder);
@@ -308,20 +315,24 @@ impl Keyspace {
 
     /// The memory that a write may spend on a copy which only shortens the time under a lock. § It differs between
     /// replicas, so no result may depend on it.
-    pub(crate) fn spare_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn spare_bytes(&self) -> u64 {
         self.spare_bytes.load(Relaxed)
     }
 
     /// At most so many of [`Self::bytes`] belong to copies that still share their sources' memory.
-    pub(crate) fn shared_bytes_max(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn shared_bytes_max(&self) -> u64 {
         self.context.shared_bytes.load(Relaxed)
     }
 
-    pub(crate) fn note_shared(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn note_shared(&self, bytes: usize) {
         self.context.shared_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(crate) fn set_spare_bytes(&self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn set_spare_bytes(&self, bytes: u64) {
         self.spare_bytes.store(bytes, Relaxed);
     }
 
@@ -351,12 +362,14 @@ impl Keyspace {
     }
 
     /// The part of [`Self::lookups`] that this thread has counted.
-    pub(crate) fn own_lookups(&self) -> (u64, u64) {
+    #[doc(hidden)]
+    pub fn own_lookups(&self) -> (u64, u64) {
         self.context.lookups.own().read()
     }
 
     /// Takes back the lookups since [`Self::own_lookups`] returned `before`, for reads that another node counts.
-    pub(crate) fn uncount_lookups(&self, before: (u64, u64)) {
+    #[doc(hidden)]
+    pub fn uncount_lookups(&self, before: (u64, u64)) {
         if self.own_lookups() != before {
             self.context.lookups.own().set(before);
         }
@@ -372,7 +385,8 @@ impl Keyspace {
     }
 
     /// The memory of the key's record, due or not; 0 without one.
-    pub(crate) fn stored_bytes(&self, key: &[u8], database: u8) -> usize {
+    #[doc(hidden)]
+    pub fn stored_bytes(&self, key: &[u8], database: u8) -> usize {
         let found = self.read_owned(KeySlot::of_key(key), database, |bucket| {
             bucket.find(bucket.hash(key), key).map_or(0, |index| bucket.record(index).memory_bytes())
         });
@@ -380,7 +394,8 @@ impl Keyspace {
     }
 
     /// A clone of the key's time series, due or not.
-    pub(crate) fn stored_series(&self, key: &[u8], database: u8) -> Option<TimeSeries> {
+    #[doc(hidden)]
+    pub fn stored_series(&self, key: &[u8], database: u8) -> Option<TimeSeries> {
         self.read_owned(KeySlot::of_key(key), database, |bucket| bucket.stored_series(key))?
     }
 
@@ -418,7 +433,8 @@ impl Keyspace {
     }
 
     /// Whether so much waits to be freed that any write may take long.
-    pub(crate) fn has_much_garbage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_much_garbage(&self) -> bool {
         self.context.graveyard.is_over_bound()
     }
 

@@ -1,14 +1,14 @@
 //! The small types that the keyspace's callers speak.
 
 use bytes::Bytes;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::keyspace::storage::SharedValue;
-use crate::slot::KeySlot;
+use crate::storage::SharedValue;
 
 /// Short keys take no allocation each.
-pub(crate) type Key = SmallVec<[u8; 40]>;
+pub type Key = SmallVec<[u8; 40]>;
 
 /// Where an op stands in the log: index of its entry, then its number in the entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +33,7 @@ pub enum SlotState {
     Owned,
 }
 
-/// What became of an op given to [`crate::keyspace::Keyspace::apply`].
+/// What became of an op given to [`crate::Keyspace::apply`].
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Applied<R> {

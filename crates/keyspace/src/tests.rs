@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
-use crate::keyspace::storage::{Bucket, Patch};
-use crate::keyspace::{
+use crate::scan::KEY_BYTES_PER_LOCK;
+use crate::storage::{Bucket, Patch};
+use crate::{
     Applied, Encoding, Entry, HashSecret, KeyAddress, Keyspace, Lookup, Position, ScanCursor, SlotState, Time, Value,
 };
-use crate::slot::{KeySlot, Slot};
 
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<i64>)>;
 

@@ -134,7 +134,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+    use crate::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 
     #[test]
     fn every_kind_of_reply_is_read_and_every_prefix_is_incomplete() {

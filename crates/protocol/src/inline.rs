@@ -1,6 +1,6 @@
 //! Splits an inline request into words as Redis's `sdssplitargs` does.
 
-use crate::protocol::args::ArgRange;
+use crate::args::ArgRange;
 
 /// Appends the words of `text` to `words`, their ranges to `ranges`. False when quotes are unbalanced.
 pub fn split(text: &[u8], words: &mut Vec<u8>, ranges: &mut Vec<ArgRange>) -> bool {

@@ -1,4 +1,8 @@
 //! Bytes to requests, replies to bytes. Knows RESP2, RESP3 and inline commands; knows no command.
+//!
+//! [`slot`] hashes keys to key slots and slots.
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod args;
 mod client;
@@ -8,15 +12,14 @@ mod limits;
 mod numbers;
 mod reply;
 mod request;
+pub mod slot;
 mod value_length;
 
 pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
 pub use integer::{IntegerText, parse_integer};
-pub(crate) use limits::WORKER_WORD_COUNT_MAX;
-pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits, STRING_BYTES_MAX};
+pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits, STRING_BYTES_MAX, WORKER_WORD_COUNT_MAX};
 pub use numbers::double_text;
-pub(crate) use reply::ReplyMeter;
-pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, byte_char};
+pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, ReplyMeter, byte_char};
 pub use request::{AwaitedWord, RequestReader, Requests};
-pub(crate) use value_length::value_length;
+pub use value_length::value_length;

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::protocol::reply::byte_char;
+use crate::reply::byte_char;
 
 /// Longest string, Redis's default `proto-max-bulk-len`. It is a constant rather than the setting, because apply must
 /// give the same result on every replica.
@@ -26,7 +26,7 @@ pub const REQUEST_BYTES_MAX: usize = u32::MAX as usize;
 /// its connection 8 MiB for ever.
 pub const KEPT_WORD_COUNT_MAX: usize = 16 * 1024;
 /// The most words, keys or channels that a worker handles in one step. Each takes up to a microsecond.
-pub(crate) const WORKER_WORD_COUNT_MAX: usize = 16 * 1024;
+pub const WORKER_WORD_COUNT_MAX: usize = 16 * 1024;
 
 /// Limits that the configuration sets.
 #[derive(Debug, Clone, Copy)]

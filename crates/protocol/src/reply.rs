@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::protocol::numbers::{double_text, number_line};
+use crate::numbers::{double_text, number_line};
 
 /// What the client asked for with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -79,7 +79,7 @@ enum Limit {
 }
 
 /// Counts a reply's memory while it is built. The budget of clients implements this from a higher layer.
-pub(crate) trait ReplyMeter: std::fmt::Debug + Send + Sync {
+pub trait ReplyMeter: std::fmt::Debug + Send + Sync {
     /// Asks for bytes that are about to be used. This may block until there is room. False if there is none.
     fn add(&self, bytes: usize) -> bool;
 
@@ -127,12 +127,14 @@ impl Replies {
     }
 
     /// The large values, which are held by reference count.
-    pub(crate) fn shared_values(&self) -> impl Iterator<Item = &Bytes> {
+    #[doc(hidden)]
+    pub fn shared_values(&self) -> impl Iterator<Item = &Bytes> {
         self.large.iter().map(|large| &large.value)
     }
 
     /// The length of `range` with its large values.
-    pub(crate) fn total_len_of(&self, range: &Range<usize>) -> usize {
+    #[doc(hidden)]
+    pub fn total_len_of(&self, range: &Range<usize>) -> usize {
         range.len() + self.large_in(range).iter().map(|large| large.value.len()).sum::<usize>()
     }
 
@@ -193,23 +195,27 @@ impl Reply {
     }
 
     /// A reply that is of no use beyond `bytes_max`. It then keeps what was written, and counts as discarded.
-    pub(crate) fn kept_up_to(protocol: Protocol, bytes_max: usize) -> Self {
+    #[doc(hidden)]
+    pub fn kept_up_to(protocol: Protocol, bytes_max: usize) -> Self {
         Self { protocol, limit: Limit::Kept(bytes_max), ..Self::default() }
     }
 
     /// For one of many replies that are built together, which therefore asks sooner than after [`Self::set_meter`].
-    pub(crate) fn metered(protocol: Protocol, meter: Arc<dyn ReplyMeter>) -> Self {
+    #[doc(hidden)]
+    pub fn metered(protocol: Protocol, meter: Arc<dyn ReplyMeter>) -> Self {
         Self { protocol, limit: Limit::Metered(meter, METERED_BYTES_MIN), ..Self::default() }
     }
 
     /// A long reply asks the meter as it grows.
-    pub(crate) fn set_meter(&mut self, meter: Arc<dyn ReplyMeter>) {
+    #[doc(hidden)]
+    pub fn set_meter(&mut self, meter: Arc<dyn ReplyMeter>) {
         self.limit = Limit::Metered(meter, LONG_BYTES_MIN);
     }
 
     /// False if the meter has refused. What was written past `start` is then taken back.
     #[must_use]
-    pub(crate) fn end_meter(&mut self, start: usize) -> bool {
+    #[doc(hidden)]
+    pub fn end_meter(&mut self, start: usize) -> bool {
         (self.limit, self.scratch_bytes) = (Limit::None, 0);
         let is_refused = std::mem::take(&mut self.discarded);
         if is_refused {
@@ -220,7 +226,8 @@ impl Reply {
 
     /// Asks the meter, if there is one, for memory that a read is about to use beside its reply. Small amounts add up
     /// first. False if the reply is discarded instead.
-    pub(crate) fn admit_scratch(&mut self, bytes: usize) -> bool {
+    #[doc(hidden)]
+    pub fn admit_scratch(&mut self, bytes: usize) -> bool {
         let Limit::Metered(meter, _) = &self.limit else { return true };
         match bytes.saturating_add(std::mem::take(&mut self.scratch_bytes) as usize) {
             bytes @ ..LONG_BYTES_MIN => self.scratch_bytes = bytes as u32,
@@ -229,7 +236,8 @@ impl Reply {
         !self.discarded
     }
 
-    pub(crate) fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
+    #[doc(hidden)]
+    pub fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
         if let Limit::Metered(meter, _) = &self.limit { Some(meter.clone()) } else { None }
     }
 
@@ -256,7 +264,8 @@ impl Reply {
     }
 
     /// The length of `range` with its large values.
-    pub(crate) fn total_len_of(&self, range: &Range<usize>) -> usize {
+    #[doc(hidden)]
+    pub fn total_len_of(&self, range: &Range<usize>) -> usize {
         let large = self.large[self.large.partition_point(|large| large.at < range.start)..].iter();
         range.len() + large.take_while(|large| large.at < range.end).map(|large| large.value.len()).sum::<usize>()
     }
@@ -310,7 +319,8 @@ impl Reply {
     }
 
     /// Like [`Self::take_replies`], without the allocation that splitting a buffer takes.
-    pub(crate) fn into_replies(self) -> Replies {
+    #[doc(hidden)]
+    pub fn into_replies(self) -> Replies {
         Replies { bytes: self.buffer, large: self.large }
     }
 
@@ -329,13 +339,15 @@ impl Reply {
     }
 
     /// Like [`Self::take`], without the allocation that splitting a buffer takes.
-    pub(crate) fn into_bytes(mut self) -> BytesMut {
+    #[doc(hidden)]
+    pub fn into_bytes(mut self) -> BytesMut {
         self.fill_in();
         self.buffer
     }
 
     /// Makes room for replies of `bytes` and a header, so that the buffer does not grow in small steps.
-    pub(crate) fn reserve(&mut self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn reserve(&mut self, bytes: usize) {
         self.buffer.reserve(bytes + 16);
     }
 
@@ -383,7 +395,8 @@ impl Reply {
 
     /// False if the reply is discarded instead. § Every element asks, since millions of small ones make a large reply.
     #[inline]
-    pub(crate) fn make_room(&mut self, bytes: usize) -> bool {
+    #[doc(hidden)]
+    pub fn make_room(&mut self, bytes: usize) -> bool {
         let len = self.buffer.len();
         let must_ask = || matches!(self.limit, Limit::Metered(_, granted) if len + bytes > granted);
         !self.discarded && ((bytes <= self.buffer.capacity() - len && !must_ask()) || self.grow(bytes))
@@ -452,12 +465,14 @@ impl Reply {
     }
 
     /// Makes an array of the `count` elements that were written from `start` on.
-    pub(crate) fn array_since(&mut self, start: usize, count: usize) {
+    #[doc(hidden)]
+    pub fn array_since(&mut self, start: usize, count: usize) {
         self.insert(start, number_line(b'*', count as i64, &mut [0; _]));
     }
 
     /// Puts encoded bytes between two elements, without a second buffer.
-    pub(crate) fn insert(&mut self, at: usize, bytes: &[u8]) {
+    #[doc(hidden)]
+    pub fn insert(&mut self, at: usize, bytes: &[u8]) {
         if self.make_room(bytes.len()) {
             self.buffer.put_slice(bytes);
             self.buffer[at..].rotate_right(bytes.len());

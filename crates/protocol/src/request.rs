@@ -8,9 +8,9 @@
 //! Limits are checked when a count or length is announced. The caller checks the limits that depend on the command: it
 //! asks for the [`AwaitedWord`] and may have the rest of the request discarded.
 
-use crate::protocol::args::{ArgRange, Args};
-use crate::protocol::inline;
-use crate::protocol::limits::{
+use crate::args::{ArgRange, Args};
+use crate::inline;
+use crate::limits::{
     KEPT_WORD_COUNT_MAX, LINE_BYTES_MAX, NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED, ProtocolError, REQUEST_BYTES_MAX,
     REQUEST_BYTES_MAX_UNAUTHENTICATED, ReadLimits, WORD_BYTES_MAX_UNAUTHENTICATED, WORD_COUNT_MAX,
     WORD_COUNT_MAX_UNAUTHENTICATED, WORKER_WORD_COUNT_MAX,
@@ -54,13 +54,15 @@ impl Requests {
         Args::new(if inline { &self.unquoted } else { bytes }, ranges)
     }
 
-    pub(crate) fn word_counts(&self) -> impl Iterator<Item = usize> {
+    #[doc(hidden)]
+    pub fn word_counts(&self) -> impl Iterator<Item = usize> {
         self.ends.iter().scan(0, |start, (end, _)| Some((end - std::mem::replace(start, *end)) as usize))
     }
 
     /// Whether one of them has too many words for a worker.
     #[inline]
-    pub(crate) fn has_wide(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_wide(&self) -> bool {
         self.ranges.len() > WORKER_WORD_COUNT_MAX && self.word_counts().any(|count| count > WORKER_WORD_COUNT_MAX)
     }
 
@@ -71,7 +73,8 @@ impl Requests {
 
     /// Replaces the first word of each request for which `replacement` returns one. Such a request is copied, and is
     /// then held like an inline one. After an error no request is left.
-    pub(crate) fn replace_names(
+    #[doc(hidden)]
+    pub fn replace_names(
         &mut self,
         bytes: &[u8],
         replacement: impl Fn(&Args<'_>) -> Option<Vec<u8>>,

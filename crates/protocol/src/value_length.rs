@@ -3,7 +3,7 @@
 use super::parse_integer;
 
 /// The length of the RESP2 or RESP3 value at the start of `bytes`. `None` if it is incomplete.
-pub(crate) fn value_length(bytes: &[u8]) -> Option<usize> {
+pub fn value_length(bytes: &[u8]) -> Option<usize> {
     let (mut length, mut missing) = (0_usize, 1_usize);
     while missing > 0 {
         let rest = bytes.get(length..)?;

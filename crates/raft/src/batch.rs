@@ -17,10 +17,10 @@
 //! proposals.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::raft::level::known_level;
-use crate::raft::types::Batch;
+use crate::level::known_level;
+use crate::types::Batch;
 
 /// A batch is full when it holds this many bytes; one larger chunk makes a larger entry.
 pub const BATCH_BYTES_MAX: usize = 128 * 1024;
@@ -159,12 +159,12 @@ pub fn markers_of(batch: &Batch) -> Result<&[u8], BatchError> {
 }
 
 /// The entry's feature level, read without checking the rest of the header.
-pub fn level_of(batch: &Batch) -> Option<u16> {
+pub(crate) fn level_of(batch: &Batch) -> Option<u16> {
     batch.0.first_chunk().copied().map(u16::from_le_bytes)
 }
 
 /// Reads the durable flag without checking the rest of the header. False if the bytes are too short for a header.
-pub fn is_durable(batch: &Batch) -> bool {
+pub(crate) fn is_durable(batch: &Batch) -> bool {
     batch.0.len() >= HEADER_BYTES && batch.0[FLAGS_AT] & DURABLE != 0
 }
 

@@ -3,13 +3,12 @@
 use std::io;
 
 use futures_util::FutureExt;
-
-use crate::task;
+use kvorum_runtime::task;
 
 /// Sleeps in blocking work that is not urgent, so that other threads get the core. A simulation does not sleep.
 pub fn rest(duration: std::time::Duration) {
-    #[cfg(test)]
-    if crate::clock::simulated::clocks().is_some() {
+    #[cfg(debug_assertions)]
+    if kvorum_runtime::clock::simulated::clocks().is_some() {
         return;
     }
     std::thread::sleep(duration);
@@ -18,10 +17,10 @@ pub fn rest(duration: std::time::Duration) {
 /// Runs blocking work on a thread where it delays no async task. Returns an error if the work panicked.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     // A simulation uses no threads, since their timing would not follow from its seed. It draws a delay instead.
-    #[cfg(test)]
-    if crate::clock::simulated::clocks().is_some() {
-        let late = if crate::random::draw_u64().is_multiple_of(4) { 200 } else { 8 };
-        tokio::time::sleep(std::time::Duration::from_millis(crate::random::draw_u64() % late)).await;
+    #[cfg(debug_assertions)]
+    if kvorum_runtime::clock::simulated::clocks().is_some() {
+        let late = if kvorum_runtime::random::draw_u64().is_multiple_of(4) { 200 } else { 8 };
+        tokio::time::sleep(std::time::Duration::from_millis(kvorum_runtime::random::draw_u64() % late)).await;
         return Ok(work());
     }
     task::spawn_blocking(work).await.map_err(io::Error::other)
@@ -35,8 +34,8 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 pub async fn blocking_on_new_thread<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> io::Result<T> {
-    #[cfg(test)]
-    if crate::clock::simulated::clocks().is_some() {
+    #[cfg(debug_assertions)]
+    if kvorum_runtime::clock::simulated::clocks().is_some() {
         return blocking_interleaved(work).await;
     }
     let run = || {
@@ -49,8 +48,8 @@ pub async fn blocking_on_new_thread<T: Send + 'static>(
 /// Like [`blocking`], for work that reads what others change meanwhile. The work may await only [`interleave`]
 /// and [`pause`].
 pub async fn blocking_interleaved<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
-    #[cfg(test)]
-    if crate::clock::simulated::clocks().is_some() {
+    #[cfg(debug_assertions)]
+    if kvorum_runtime::clock::simulated::clocks().is_some() {
         return Ok(blocking(|| work).await?.await);
     }
     blocking(|| run_unpaused(work)).await
@@ -63,27 +62,27 @@ pub fn run_unpaused<T>(work: impl Future<Output = T>) -> T {
 /// Marks a point in blocking work at which other threads may run. A simulation has no other threads, so it sometimes
 /// pauses the work here. Everywhere else this does nothing.
 pub async fn interleave() {
-    #[cfg(test)]
-    if IS_INTERLEAVING.get() && crate::random::draw_u64().is_multiple_of(1024) {
+    #[cfg(debug_assertions)]
+    if IS_INTERLEAVING.get() && kvorum_runtime::random::draw_u64().is_multiple_of(1024) {
         pause().await;
     }
 }
 
 /// Like [`interleave`], but every simulation pauses here.
 pub async fn pause() {
-    #[cfg(test)]
-    if crate::clock::simulated::clocks().is_some() {
-        tokio::time::sleep(std::time::Duration::from_millis(crate::random::draw_u64() % 16)).await;
+    #[cfg(debug_assertions)]
+    if kvorum_runtime::clock::simulated::clocks().is_some() {
+        tokio::time::sleep(std::time::Duration::from_millis(kvorum_runtime::random::draw_u64() % 16)).await;
     }
 }
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 thread_local! {
     static IS_INTERLEAVING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Whether this thread's simulation pauses at [`interleave`].
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub fn set_interleaving(is_on: bool) {
     IS_INTERLEAVING.set(is_on);
 }

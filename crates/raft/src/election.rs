@@ -1,13 +1,13 @@
 //! What a replica knows about its group's current leader, read from openraft's metrics.
 
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::storage::RaftStateMachine;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::planted::{self, Bug};
-use crate::raft::types::{LeaderId, TypeConfig};
+use crate::types::{LeaderId, TypeConfig};
 
 /// What this replica knows of its group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct LeaderSighting {
 ///
 /// openraft's server metrics also hold the time of the last message from the leader, so on a follower they change with
 /// every append. Those changes are skipped.
-pub(crate) struct RoleChanges {
+pub struct RoleChanges {
     metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     seen: RaftServerMetrics<TypeConfig>,
 }

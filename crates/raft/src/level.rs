@@ -35,7 +35,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use crate::cluster::LATEST_LEVEL;
+use kvorum_topology::LATEST_LEVEL;
 
 /// The highest feature level that this version knows. § A replica that meets a higher level stops instead of guessing.
 pub fn known_level() -> u16 {

@@ -1,11 +1,10 @@
 //! Raft: one node's log, its snapshot files, its transport and its leases, on top of openraft.
 //!
-//! Nothing here knows what an entry's ops mean, or what a snapshot's blocks hold: that is `group/`. Each folder imports
-//! only from those below it in this table; `tests/tidy/layers.rs` checks both rules.
+//! Nothing here knows what an entry's ops mean, or what a snapshot's blocks hold: that is `kvorum-group`. Each folder
+//! imports only from those below it in this table; `tests/tidy/layers.rs` checks that.
 //!
 //! | folder | what it holds |
 //! |---|---|
-//! | `released` | the paths under which earlier releases offered the items of higher layers |
 //! | `membership` `election` | changing a group's voters and learners; who leads it |
 //! | `transport` | connections and messages between nodes |
 //! | `snapshot` | snapshot files |
@@ -14,57 +13,53 @@
 //! | `disk` | the data directory's small files |
 //! | `batch` `level` | the entry format; feature levels |
 //! | `types` `runtime` `watch` `blocking` `failpoints` | openraft's types and runtime, tools for all folders |
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
-pub(crate) mod batch;
+pub mod batch;
 mod blocking;
 mod disk;
-pub(crate) mod election;
+pub mod election;
 pub mod failpoints;
 mod lease;
 mod level;
-pub(crate) mod log;
-pub(crate) mod membership;
-mod released;
+pub mod log;
+pub mod membership;
 mod runtime;
-pub(crate) mod snapshot;
+pub mod snapshot;
 mod transport;
 mod types;
 mod watch;
 
 pub use batch::CHUNK_BYTES_MAX;
-pub use blocking::blocking;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use blocking::set_interleaving;
-pub(crate) use blocking::{blocking_interleaved, blocking_on_new_thread, interleave, pause, rest, run_unpaused};
-pub(crate) use disk::node_file::FILE_NAME as NODE_FILE_NAME;
-pub(crate) use disk::{
-    GROUPS_DIRECTORY, JOIN_OR_SALVAGE, LOG_DIRECTORY, SET_ASIDE, create_directory, is_full, named, sync_directory,
+pub use blocking::{blocking, blocking_interleaved, blocking_on_new_thread, interleave, pause, rest, run_unpaused};
+pub use disk::node_file::FILE_NAME as NODE_FILE_NAME;
+pub use disk::{
+    GROUPS_DIRECTORY, JOIN_ANEW, JOIN_OR_SALVAGE, LOG_DIRECTORY, Membership, NodeFile, NodeRecord, SET_ASIDE,
+    create_directory, is_full, named, replace_file, sync_directory,
 };
-pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
-pub(crate) use election::LeaderSighting;
-pub use failpoints as halts;
-pub(crate) use lease::{Acks, DISK_WAIT_MAX, LeaseCell, Progress, Walls, lease_of};
-pub use lease::{LeaseGuard, restart_vote_delay as promise};
-pub use level::{check_level, known_level};
-pub(crate) use level::{newer_format, version_in_magic};
-pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
-pub(crate) use log::{History, Room, Suspect, WRITTEN_AGAIN_MAX, WriteTrace, retire_replica};
-#[cfg(test)]
+pub use election::LeaderSighting;
+pub use lease::{Acks, DISK_WAIT_MAX, LeaseCell, LeaseGuard, Progress, Walls, lease_of, restart_vote_delay};
+pub use level::{check_level, known_level, newer_format, version_in_magic};
+pub use log::{
+    Disk, Fsync, GroupLog, History, LogError, LogOptions, NodeLog, RealDisk, Recovered, Room, Space, Suspect,
+    WRITTEN_AGAIN_MAX, WriteTrace, retire_replica, watch_space,
+};
+#[cfg(debug_assertions)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use membership::{ChangeError, MembershipStatus};
-pub use released::*;
 pub use snapshot::{SnapshotFile, SnapshotTurns};
-pub(crate) use transport::ChannelLoad;
 #[cfg(fuzzing)]
 pub use transport::fuzzing::messages as fuzz_messages;
 pub use transport::{
-    ASK_BYTES_MAX, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelSender, GroupNetwork, PUBLISHED_BYTES_MAX,
-    PeerNetwork, PeerState, RaftPort, Receiver, Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
+    ASK_BYTES_MAX, Ask, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelLoad, ChannelSender, GroupNetwork,
+    MESSAGE_BYTES_MAX, OfferedSnapshot, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver, Records,
+    Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire, inquire, lease_objection, stand_in,
 };
-pub(crate) use transport::{Ask, MESSAGE_BYTES_MAX, OfferedSnapshot, inquire, lease_objection, stand_in};
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};
-pub(crate) use types::LeaderId;
-#[cfg(test)]
-pub use types::tests::{log_id_at, membership as stored_membership};
-pub use types::{Batch, Completion, Entry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+#[cfg(debug_assertions)]
+pub use types::fixture::{log_id_at, membership as stored_membership};
+pub use types::{Batch, Completion, Entry, LeaderId, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, Membership, Precondition};
 
-use crate::cluster::{NodeId, ReplicaId};
-use crate::collections::CollectTree;
-use crate::raft::lease::Acks;
-use crate::raft::types::{Member, StoredMembership, TypeConfig};
+use crate::lease::Acks;
+use crate::types::{Member, StoredMembership, TypeConfig};
 
 /// How long a change of voters waits for the previous change to be applied.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ pub struct MembershipStatus {
 pub struct ChangeError(pub String);
 
 /// The membership status, with `heard` filled in only for this replica.
-pub(crate) fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>) -> MembershipStatus {
+pub fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>) -> MembershipStatus {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
@@ -59,7 +59,7 @@ pub(crate) fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<Typ
 
 /// Like [`status`], with the other members in `heard`. § The times come from `raft/lease/acks.rs`, because openraft's
 /// times also count the promises of a member whose disk hangs.
-pub(crate) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
+pub fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     acks: &Acks,
 ) -> MembershipStatus {
@@ -72,28 +72,25 @@ pub(crate) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
 }
 
 /// The sets of voters that must agree: two during a change, and none in an empty log.
-pub(crate) fn voter_sets(membership: &StoredMembership) -> Vec<BTreeSet<ReplicaId>> {
+pub fn voter_sets(membership: &StoredMembership) -> Vec<BTreeSet<ReplicaId>> {
     let ids = |voters: &BTreeSet<u64>| voters.iter().copied().map(ReplicaId).collect_tree();
     membership.membership().get_joint_config().iter().map(ids).collect()
 }
 
-pub(crate) async fn accept_loss<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-    follower: ReplicaId,
-) {
+pub async fn accept_loss<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>, follower: ReplicaId) {
     // Refused only if this replica no longer leads. A new leader expects nothing of the follower.
     let _ = raft.trigger().allow_next_revert(&follower.0, true).await;
 }
 
 /// The voters, if there are no learners and no change is under way. Otherwise the set is empty.
-pub(crate) fn members_at_rest(membership: &StoredMembership) -> BTreeSet<ReplicaId> {
+pub fn members_at_rest(membership: &StoredMembership) -> BTreeSet<ReplicaId> {
     let membership = membership.membership();
     let voters: BTreeSet<ReplicaId> = membership.voter_ids().map(ReplicaId).collect_tree();
     let at_rest = membership.get_joint_config().len() == 1 && membership.nodes().count() == voters.len();
     if at_rest { voters } else { BTreeSet::new() }
 }
 
-pub(crate) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
+pub async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     replica: ReplicaId,
     node: NodeId,
@@ -107,7 +104,7 @@ pub(crate) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
 /// § The lease rests on a quorum of the applied membership, which must share a voter with every quorum that can elect a
 /// leader. So each step is proposed only when the step before it is applied here. openraft's `change_membership` would
 /// wait only for the commit, and would leave out the joint step for a small change.
-pub(crate) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
+pub async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     voters: &BTreeSet<ReplicaId>,
     learners_stay: bool,
@@ -144,7 +141,7 @@ fn next_voter_sets(sets: &[BTreeSet<u64>], voters: &BTreeSet<u64>) -> Vec<BTreeS
     kept.into_iter().chain([voters]).cloned().collect()
 }
 
-pub(crate) async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(
+pub async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     gone: &BTreeSet<ReplicaId>,
 ) -> Result<(), ChangeError> {

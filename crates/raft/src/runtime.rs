@@ -4,11 +4,10 @@
 use std::future::Future;
 use std::time::Duration;
 
+use kvorum_runtime::random;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-
-use crate::random;
 
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
@@ -22,7 +21,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = crate::raft::watch::Watch;
+    type Watch = crate::watch::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -31,7 +30,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        crate::task::spawn(future)
+        kvorum_runtime::task::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

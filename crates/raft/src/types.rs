@@ -3,10 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
+use kvorum_topology::NodeId;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::NodeId;
 
 /// What one Raft entry carries: a batch of ops, encoded once. Cloning costs a refcount, and the same bytes go to the
 /// log and to every peer. Its layout is in `raft/batch.rs`.
@@ -69,7 +68,7 @@ impl RaftTypeConfig for TypeConfig {
     type MembershipEdit = openraft::ChangeMembers<Self::NodeId, Self::Node>;
     type Payload = EntryPayload<Self::D, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = crate::raft::runtime::Runtime;
+    type AsyncRuntime = crate::runtime::Runtime;
     type Responder<T>
         = Completion<T>
     where
@@ -89,8 +88,9 @@ pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// The leader that appended an entry, as (term, replica). Leader ids never decrease along a log.
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
-#[cfg(test)]
-pub mod tests {
+/// Values for the tests of this crate and of higher ones.
+#[cfg(debug_assertions)]
+pub mod fixture {
     use std::collections::BTreeMap;
 
     use openraft::Membership;

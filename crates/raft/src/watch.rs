@@ -175,7 +175,7 @@ mod tests {
 
     use super::*;
 
-    type Suite = openraft::testing::runtime::Suite<crate::raft::runtime::Runtime>;
+    type Suite = openraft::testing::runtime::Suite<crate::runtime::Runtime>;
 
     #[tokio::test]
     async fn the_channel_keeps_openrafts_contract() {

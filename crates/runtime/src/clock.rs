@@ -1,6 +1,6 @@
 //! Clocks: wall time as milliseconds, CLOCK_BOOTTIME for leases, and the group clock that stamps entries.
 //!
-//! The only file of layers 0-2 that may read a clock. Nothing here decides expiry: a key is expired when an entry's
+//! Nothing here decides expiry: a key is expired when an entry's
 //! stamp says so (see `command/`), never when a local clock does.
 
 use std::sync::OnceLock;
@@ -16,7 +16,7 @@ pub struct Timestamp(pub i64);
 
 impl Timestamp {
     pub fn wall_now() -> Self {
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         if let Some(clocks) = simulated::clocks() {
             return clocks.wall;
         }
@@ -31,7 +31,8 @@ impl Timestamp {
     }
 
     /// `2026-01-31T12:00:00.000Z`.
-    pub(crate) fn to_rfc3339(self) -> String {
+    #[doc(hidden)]
+    pub fn to_rfc3339(self) -> String {
         chrono::DateTime::from_timestamp_millis(self.0).unwrap_or_default().format("%FT%T%.3fZ").to_string()
     }
 
@@ -41,7 +42,7 @@ impl Timestamp {
 }
 
 /// `2026-01-31T12:00:00Z`.
-pub(crate) fn utc(at: Timestamp) -> String {
+pub fn utc(at: Timestamp) -> String {
     chrono::DateTime::from_timestamp_millis(at.as_ms()).unwrap_or_default().format("%FT%TZ").to_string()
 }
 
@@ -60,7 +61,7 @@ pub struct Boottime(pub u64);
 
 impl Boottime {
     pub fn now() -> Self {
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         if let Some(clocks) = simulated::clocks() {
             return clocks.boot;
         }
@@ -84,7 +85,7 @@ impl Boottime {
 /// The processor time of work that stays on one thread. § Waiting for a core does not count, or work that fits its
 /// limit would fail at every try on a busy machine.
 #[derive(Debug)]
-pub(crate) struct ProcessorTime {
+pub struct ProcessorTime {
     began: Boottime,
     /// The thread's clock costs a system call, so it is read again only when a limit may have been reached.
     first_reading: OnceLock<Boottime>,
@@ -112,14 +113,14 @@ impl ProcessorTime {
     }
 
     /// The processor time of this thread so far.
-    pub fn read() -> Boottime {
+    pub(crate) fn read() -> Boottime {
         Boottime::read(ClockId::ThreadCPUTime)
     }
 }
 
 /// The time until the next multiple of `period` since boot. Periodic tasks that sleep for this long wake their thread
 /// together, and not once each.
-pub(crate) fn until_tick(period: Duration) -> Duration {
+pub fn until_tick(period: Duration) -> Duration {
     let period_ns = period.as_nanos() as u64;
     Duration::from_nanos(period_ns - Boottime::now().0 % period_ns)
 }
@@ -208,7 +209,7 @@ pub fn alarm_unless_near(lead_ms: i64) -> Option<ClockAlarm> {
     (lead_ms.abs() > STAMP_LEAD_MS_MAX).then_some(ClockAlarm(lead_ms))
 }
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub mod simulated {
     //! What this thread's clocks say while it simulates a node.
 

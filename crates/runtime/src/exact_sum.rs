@@ -12,7 +12,7 @@ const HUGE_MIN: f64 = f64::from_bits((1023 + 960) << 52);
 const SCALE: f64 = f64::from_bits((1023 + 128) << 52);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct ExactSum {
+pub struct ExactSum {
     parts: Parts,
     huge: Option<Box<Huge>>,
 }

@@ -15,7 +15,8 @@ impl HashSecret {
         self.hasher().hash_one(text)
     }
 
-    pub(crate) fn hasher(self) -> RandomState {
+    #[doc(hidden)]
+    pub fn hasher(self) -> RandomState {
         // Lets a test make a build with debug assertions hash differently, as a build with another ahash would.
         static VARIANT: LazyLock<u64> =
             LazyLock::new(|| std::env::var("_KVORUM_HASH_VARIANT").map_or(0, |text| text.parse().unwrap_or(0)));

@@ -1,5 +1,5 @@
 //! Bugs that the simulation plants to show that it would find them (`simulation/planted_bugs.rs`). Each bug removes
-//! one guarantee, and exists only in tests.
+//! one guarantee, and exists only in builds with debug assertions.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -127,15 +127,15 @@ pub enum Bug {
 }
 
 /// Whether the guarantee is left out.
-#[cfg(not(test))]
+#[cfg(not(debug_assertions))]
 pub const fn is(_: Bug) -> bool {
     false
 }
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use chosen::{is, plant};
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod chosen {
     use std::cell::Cell;
 

@@ -1,7 +1,7 @@
 //! Random bytes: the one place that draws them, so that a simulation can seed them.
 
 /// Fills `bytes` from the operating system's source.
-#[cfg(not(test))]
+#[cfg(not(debug_assertions))]
 pub fn fill(bytes: &mut [u8]) {
     getrandom::fill(bytes).expect("the operating system's random source works");
 }
@@ -16,10 +16,10 @@ pub fn draw_u64() -> u64 {
     u64::from_le_bytes(draw())
 }
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use simulated::fill;
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub mod simulated {
     //! Numbers that look random and are the same for the same seed (SplitMix64).
 

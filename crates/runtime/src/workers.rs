@@ -60,6 +60,6 @@ impl Workers {
 
 /// The number of the worker that runs this code; `None` on any other thread.
 #[inline]
-pub(crate) fn current() -> Option<usize> {
+pub fn current() -> Option<usize> {
     NUMBER.get()
 }

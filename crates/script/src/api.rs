@@ -3,17 +3,17 @@
 //! These are Rust functions, not Lua wrappers, because `return redis.call(...)` to a Lua function would be a tail
 //! call, and an error would lose the script's line. Those that scripts call often work on the stack (`stack.rs`).
 
+use kvorum_protocol::Protocol;
 use mlua::{Lua, MultiValue, Value};
 
-use crate::protocol::Protocol;
-use crate::script::bridge::{Bridge, CALL_WORK, Exchange, Question};
-use crate::script::builder::Builder;
-use crate::script::failure::raise;
-use crate::script::host::Permission;
-use crate::script::program::sha_of;
-use crate::script::sandbox::{Context, Exports};
-use crate::script::stack::{self, Stack, Step};
-use crate::script::to_lua;
+use crate::bridge::{Bridge, CALL_WORK, Exchange, Question};
+use crate::builder::Builder;
+use crate::failure::raise;
+use crate::host::Permission;
+use crate::program::sha_of;
+use crate::sandbox::{Context, Exports};
+use crate::stack::{self, Stack, Step};
+use crate::to_lua;
 
 /// The Redis version whose scripting API this is.
 const VERSION: [u32; 3] = [7, 4, 0];

@@ -8,13 +8,13 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
+use kvorum_protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
 use mlua::Lua;
 use parking_lot::Mutex;
 
-use crate::protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
-use crate::script::host::{Host, Limits, Permission, Stop};
-use crate::script::lend::{lend_host, with_host};
-use crate::script::stack::{Stack, Value};
+use crate::host::{Host, Limits, Permission, Stop};
+use crate::lend::{lend_host, with_host};
+use crate::stack::{Stack, Value};
 
 /// Work between two polls. A unit is about one Lua instruction.
 pub const POLL_WORK: usize = 4096;

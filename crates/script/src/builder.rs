@@ -3,8 +3,8 @@
 
 use smallvec::SmallVec;
 
-use crate::script::bridge::Bridge;
-use crate::script::stack::{Stack, Step};
+use crate::bridge::Bridge;
+use crate::stack::{Stack, Step};
 
 /// Steps in one batch. Most replies, argument lists and decoded values take fewer.
 const BATCH_STEPS: usize = 64;

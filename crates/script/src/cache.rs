@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::script::error::ScriptError;
-use crate::script::program::{Script, Sha};
+use crate::error::ScriptError;
+use crate::program::{Script, Sha};
 
 /// Bytes of all cached scripts, each counted as its source and `ENTRY_BYTES`.
 pub const CACHE_BYTES_MAX: usize = 128 << 20;

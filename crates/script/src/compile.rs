@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use mlua::{Function, Lua, Value};
 
-use crate::script::bridge::{Bridge, POLL_WORK};
-use crate::script::failure::bounded_text;
-use crate::script::host::Stop;
+use crate::bridge::{Bridge, POLL_WORK};
+use crate::failure::bounded_text;
+use crate::host::Stop;
 
 /// Bytes of one script, library or `loadstring` chunk.
 pub const SOURCE_BYTES_MAX: usize = 8 << 20;

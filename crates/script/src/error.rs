@@ -1,10 +1,10 @@
 //! Why a script or library could not be loaded. The texts are complete error replies, and Redis's where it has one.
 
+use kvorum_protocol::{Reply, byte_char};
 use thiserror::Error;
 
-use crate::protocol::{Reply, byte_char};
-use crate::script::compile::{COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
-use crate::script::host::Stop;
+use crate::compile::{COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
+use crate::host::Stop;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ScriptError {

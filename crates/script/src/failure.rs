@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use mlua::{Lua, Value};
 use thiserror::Error;
 
-use crate::script::bridge::Bridge;
-use crate::script::error::error_text;
-use crate::script::host::Stop;
+use crate::bridge::Bridge;
+use crate::error::error_text;
+use crate::host::Stop;
 
 /// The chunk name of `sandbox.lua`. Positions in it mean nothing to a script's author and are left out of messages.
 pub const BUILTIN_CHUNK: &str = "builtin";
@@ -119,7 +119,7 @@ impl Failures {
     }
 }
 
-/// The text for [`crate::protocol::Reply::error`], cut off at `ERROR_BYTES_MAX`.
+/// The text for [`kvorum_protocol::Reply::error`], cut off at `ERROR_BYTES_MAX`.
 pub fn bounded_text(bytes: &[u8]) -> String {
     error_text(&bytes[..bytes.len().min(ERROR_BYTES_MAX)])
 }

@@ -1,8 +1,7 @@
 //! What a running script needs from the server, and why the server may stop it.
 
+use kvorum_protocol::{Args, Reply};
 use thiserror::Error;
-
-use crate::protocol::{Args, Reply};
 
 /// The server's side of a running script.
 pub trait Host {

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use kvorum_protocol::Reply;
 use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib};
 
-use crate::protocol::Reply;
-use crate::script::bridge::TICK_INSTRUCTIONS;
-use crate::script::builder::Builder;
-use crate::script::error::ScriptError;
-use crate::script::failure::Failure;
-use crate::script::host::{Host, Limits, Stop};
-use crate::script::program::{FunctionInfo, Library, Program, Script};
-use crate::script::sandbox::{Context, Sandbox};
-use crate::script::stack::{self, Registered, Step, Value};
-use crate::script::to_lua::ELEMENT_BYTES;
-use crate::script::{shebang, to_reply};
+use crate::bridge::TICK_INSTRUCTIONS;
+use crate::builder::Builder;
+use crate::error::ScriptError;
+use crate::failure::Failure;
+use crate::host::{Host, Limits, Stop};
+use crate::program::{FunctionInfo, Library, Program, Script};
+use crate::sandbox::{Context, Sandbox};
+use crate::stack::{self, Registered, Step, Value};
+use crate::to_lua::ELEMENT_BYTES;
+use crate::{shebang, to_reply};
 
 /// An interpreter whose live heap is larger after a run is dropped instead of pooled.
 const IDLE_HEAP_BYTES_MAX: usize = 64 << 20;

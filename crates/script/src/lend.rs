@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::ffi::c_void;
 use std::ptr::NonNull;
 
-use crate::script::host::Host;
+use crate::host::Host;
 
 thread_local! {
     /// Points to the `&mut dyn Host` of the innermost `lend_host` on this thread, unless that host is in use.

@@ -1,6 +1,6 @@
 //! Lua 5.1 for scripts and functions: the script cache, a pool of sandboxed interpreters, and the `redis` API.
 //!
-//! This module knows no command. A script reaches the data only through the [`Host`] that its caller passes to
+//! This crate knows no command. A script reaches the data only through the [`Host`] that its caller passes to
 //! [`Scripts::run`], and the host decides when a script has run too long. The engine reads a clock only for
 //! `os.clock` and to limit the compiler, which has no host.
 //!
@@ -14,6 +14,8 @@
 //! | `api`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
 //! | `sandbox`, `strings`, `pattern`, `random` | the globals, and replacements for parts of Lua's standard library |
 //! | `libraries` | `cjson`, `cmsgpack`, `struct` and `bit` |
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod api;
 mod bridge;
@@ -47,4 +49,4 @@ pub use host::{Host, Limits, Permission, Stop};
 pub use libraries::fuzzing;
 pub use program::{Flags, FunctionInfo, Library, Program, Script};
 pub use scripts::{Figures, Scripts};
-pub(crate) use shebang::{library_name, script_flags};
+pub use shebang::{library_name, script_flags};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::script::error::ScriptError;
-use crate::script::shebang;
+use crate::error::ScriptError;
+use crate::shebang;
 
 /// A script that is known to compile.
 #[derive(Debug)]

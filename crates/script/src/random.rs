@@ -5,9 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 
 use mlua::{Lua, MultiValue, Value};
 
-use crate::script::failure::bad_argument;
-use crate::script::sandbox::{Context, Exports};
-use crate::script::strings::integer_argument;
+use crate::failure::bad_argument;
+use crate::sandbox::{Context, Exports};
+use crate::strings::integer_argument;
 
 const DRAW_MAX: u64 = i32::MAX as u64;
 

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use mlua::{Function, Lua, LuaString, MultiValue, RegistryKey, Table, Value};
 
-use crate::script::failure::raise;
-use crate::script::program::{Flags, FunctionInfo, checked_name};
-use crate::script::sandbox::{Context, Exports};
+use crate::failure::raise;
+use crate::program::{Flags, FunctionInfo, checked_name};
+use crate::sandbox::{Context, Exports};
 
 /// What a registered function takes outside Lua's heap, besides its name and description. An estimate.
 const REGISTRATION_BYTES: usize = 128;

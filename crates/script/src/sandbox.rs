@@ -7,14 +7,14 @@ use std::time::Instant;
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, RegistryKey, Table, Value};
 use parking_lot::Mutex;
 
-use crate::script::bridge::Bridge;
-use crate::script::compile::Compiler;
-use crate::script::failure::{BUILTIN_CHUNK, Failure, Failures};
-use crate::script::libraries::SharedSettings;
-use crate::script::random::Random;
-use crate::script::register::Registrations;
-use crate::script::stack::{self, Stack};
-use crate::script::{api, libraries, random, register, strings};
+use crate::bridge::Bridge;
+use crate::compile::Compiler;
+use crate::failure::{BUILTIN_CHUNK, Failure, Failures};
+use crate::libraries::SharedSettings;
+use crate::random::Random;
+use crate::register::Registrations;
+use crate::stack::{self, Stack};
+use crate::{api, libraries, random, register, strings};
 
 /// Bytes of a `loadstring` chunk's name. Lua shows no more than this in messages.
 const CHUNK_NAME_BYTES_MAX: usize = 80;

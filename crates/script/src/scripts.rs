@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::{Boottime, ProcessorTime};
+use kvorum_runtime::ledger::{Grant, Ledger, Part};
 use parking_lot::Mutex;
 
-use crate::clock::{Boottime, ProcessorTime};
-use crate::ledger::{Grant, Ledger, Part};
-use crate::protocol::Reply;
-use crate::script::cache::{CACHE_BYTES_MAX, Cache, Origin};
-use crate::script::compile::{COMPILE_BYTES_MAX, COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
-use crate::script::error::ScriptError;
-use crate::script::host::{Host, Limits, PollOnly, Stop};
-use crate::script::interpreter::Interpreter;
-use crate::script::program::{Library, Program, Script, Sha, sha_of};
+use crate::cache::{CACHE_BYTES_MAX, Cache, Origin};
+use crate::compile::{COMPILE_BYTES_MAX, COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
+use crate::error::ScriptError;
+use crate::host::{Host, Limits, PollOnly, Stop};
+use crate::interpreter::Interpreter;
+use crate::program::{Library, Program, Script, Sha, sha_of};
 
 /// Interpreters that are kept between runs. A run that finds none makes its own.
 const IDLE_INTERPRETERS_MAX: usize = 16;
@@ -56,12 +56,14 @@ impl std::fmt::Debug for Scripts {
 }
 
 impl Scripts {
-    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
+    #[doc(hidden)]
+    pub fn new(ledger: Arc<Ledger>) -> Self {
         Self { ledger, ..Self::default() }
     }
 
     /// As much as one run may add to its heap now, and at most `bytes_max`.
-    pub(crate) fn grant_heap(&self, bytes_max: usize) -> Grant {
+    #[doc(hidden)]
+    pub fn grant_heap(&self, bytes_max: usize) -> Grant {
         let free_bytes = self.ledger.balance().grantable_bytes().max(0).unsigned_abs();
         let mut grant = Grant::new(&self.ledger, Part::Scripts);
         if !grant.try_resize((free_bytes / FREE_PART).max(ASSURED_BYTES).min(bytes_max as u64)) {
@@ -71,7 +73,8 @@ impl Scripts {
     }
 
     /// The free memory at which [`Self::grant_heap`] grants this much.
-    pub(crate) fn free_bytes_for_heap(bytes: usize) -> u64 {
+    #[doc(hidden)]
+    pub fn free_bytes_for_heap(bytes: usize) -> u64 {
         bytes as u64 * FREE_PART
     }
 
@@ -137,7 +140,8 @@ impl Scripts {
     }
 
     /// The cached script with this source.
-    pub(crate) fn with_source(&self, source: &[u8]) -> Option<Arc<Script>> {
+    #[doc(hidden)]
+    pub fn with_source(&self, source: &[u8]) -> Option<Arc<Script>> {
         self.get(&(source.len() <= SOURCE_BYTES_MAX).then(|| sha_of(source))?)
     }
 
@@ -200,7 +204,8 @@ impl Scripts {
 
     /// Like [`Self::run`], on a thread that must not be held up. It fails as if the script had run out of memory when
     /// the interpreter at hand is too large for that.
-    pub(crate) fn run_briefly(
+    #[doc(hidden)]
+    pub fn run_briefly(
         &self,
         program: &Program,
         words: [&[&[u8]]; 2],

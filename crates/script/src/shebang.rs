@@ -1,7 +1,7 @@
 //! The first line of a script (`#!lua flags=no-writes`) or of a library (`#!lua name=queue`).
 
-use crate::script::error::{ScriptError, error_text};
-use crate::script::program::{Flags, checked_name};
+use crate::error::{ScriptError, error_text};
+use crate::program::{Flags, checked_name};
 
 pub fn script_flags(source: &[u8]) -> Result<Flags, ScriptError> {
     if !source.starts_with(b"#!") {

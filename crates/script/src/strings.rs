@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use mlua::{BorrowedBytes, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Value};
 
-use crate::script::bridge::{BYTES_PER_WORK, Bridge};
-use crate::script::failure::bad_argument;
-use crate::script::pattern::{Capture, Matcher, until_zero};
-use crate::script::sandbox::{Context, Exports};
+use crate::bridge::{BYTES_PER_WORK, Bridge};
+use crate::failure::bad_argument;
+use crate::pattern::{Capture, Matcher, until_zero};
+use crate::sandbox::{Context, Exports};
 
 pub fn export(native: &Exports<'_>) -> mlua::Result<()> {
     native.add("find", find)?;

@@ -1,9 +1,10 @@
 //! A command's reply, in RESP2 or RESP3, as the Lua value that `redis.call` returns. Hot path.
 
-use crate::protocol::parse_integer;
-use crate::script::builder::Builder;
-use crate::script::failure::raise;
-use crate::script::stack::Step;
+use kvorum_protocol::parse_integer;
+
+use crate::builder::Builder;
+use crate::failure::raise;
+use crate::stack::Step;
 
 /// Nesting of a command's reply. No command comes near it.
 const DEPTH_MAX: usize = 32;

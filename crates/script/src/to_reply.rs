@@ -1,10 +1,11 @@
 //! A script's result as the reply to its client. Tables are read raw, so none of the script's code runs here. Hot path.
 
-use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
-use crate::script::bridge::{BYTES_PER_WORK, Bridge};
-use crate::script::failure::bounded_text;
-use crate::script::host::Stop;
-use crate::script::stack::{Table, Value};
+use kvorum_protocol::{Protocol, REPLY_BYTES_MAX, Reply};
+
+use crate::bridge::{BYTES_PER_WORK, Bridge};
+use crate::failure::bounded_text;
+use crate::host::Stop;
+use crate::stack::{Table, Value};
 
 /// Nesting of a script's reply. A table that lies deeper becomes an error element, as in Redis.
 pub const DEPTH_MAX: usize = 256;

@@ -6,7 +6,7 @@ use super::memory::{Allowance, Shortage};
 
 /// One version of one key. The index keeps it, and it must never change: the index reads it again to sort, to confirm
 /// phrases and to find the postings that a removal deletes.
-pub(crate) trait Content: Send + Sync + 'static {
+pub trait Content: Send + Sync + 'static {
     /// A hash field, or the matches of a JSON path. `None` if there is no such field or no match.
     fn value(&self, identifier: &[u8]) -> Option<FieldValue>;
 
@@ -31,7 +31,7 @@ pub(crate) trait Content: Send + Sync + 'static {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum FieldValue {
+pub enum FieldValue {
     /// A hash field.
     Bytes(Bytes),
     /// The matches of a JSON path.
@@ -39,7 +39,7 @@ pub(crate) enum FieldValue {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum JsonValue {
+pub enum JsonValue {
     Null,
     Bool(bool),
     Number(f64),

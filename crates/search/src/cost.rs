@@ -16,7 +16,7 @@ const TERMS_PER_STEM: usize = 61;
 
 impl Definition {
     /// A bound for a value, or a JSON text, of this length.
-    pub(crate) fn entry_bytes_max(&self, field: &Field, length: usize) -> usize {
+    pub fn entry_bytes_max(&self, field: &Field, length: usize) -> usize {
         match &field.kind {
             _ if field.has(Flag::NoIndex) => 0,
             FieldKind::Tag { .. } | FieldKind::Text { .. } => (length + 2) * TERMS_PER_BYTE,
@@ -28,12 +28,7 @@ impl Definition {
     }
 
     /// An estimate that reads the whole value.
-    pub(crate) fn entry_bytes(
-        &self,
-        field: &Field,
-        value: &FieldValue,
-        memory: &dyn Allowance,
-    ) -> Result<usize, Shortage> {
+    pub fn entry_bytes(&self, field: &Field, value: &FieldValue, memory: &dyn Allowance) -> Result<usize, Shortage> {
         pay_for_splitting(field, value, memory)?;
         Ok(match (&field.kind, value) {
             _ if field.has(Flag::NoIndex) => 0,

@@ -23,7 +23,7 @@ const DEFAULT_STOP_WORDS: [&str; 33] = [
 ];
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Definition {
+pub struct Definition {
     pub name: Bytes,
     pub key_type: KeyType,
     /// Never empty. An index of all keys has the empty prefix.
@@ -38,7 +38,7 @@ pub(crate) struct Definition {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyType {
+pub enum KeyType {
     Hash,
     Json,
 }
@@ -54,7 +54,7 @@ impl KeyType {
 
 impl Definition {
     /// Reads the words after FT.CREATE.
-    pub(crate) fn parse(words: &[&[u8]]) -> Result<Self, SearchError> {
+    pub fn parse(words: &[&[u8]]) -> Result<Self, SearchError> {
         check_size(words)?;
         let mut arguments = Arguments(words);
         let name = arguments.value("FT.CREATE")?;
@@ -79,7 +79,7 @@ impl Definition {
     }
 
     /// Reads the words after `FT.ALTER name`.
-    pub(crate) fn with_fields(&self, words: &[&[u8]]) -> Result<Self, SearchError> {
+    pub fn with_fields(&self, words: &[&[u8]]) -> Result<Self, SearchError> {
         check_size(words)?;
         let mut arguments = Arguments(words);
         arguments.accept("SKIPINITIALSCAN");
@@ -90,7 +90,7 @@ impl Definition {
     }
 
     /// The words from which [`Self::parse`] makes an equal definition.
-    pub(crate) fn to_words(&self) -> Vec<Bytes> {
+    pub fn to_words(&self) -> Vec<Bytes> {
         let mut words = vec![self.name.clone(), "ON".into(), self.key_type.name().into()];
         for (option, list) in [("PREFIX", Some(&self.prefixes)), ("STOPWORDS", self.stop_words.as_ref())] {
             if let Some(list) = list {
@@ -106,19 +106,19 @@ impl Definition {
     }
 
     /// Whether this definition only adds fields to `former`, and reads them as an index of `former` can.
-    pub(crate) fn extends(&self, former: &Self) -> bool {
+    pub fn extends(&self, former: &Self) -> bool {
         let Some((fields, added @ [_, ..])) = self.fields.split_at_checked(former.fields.len()) else { return false };
         // Outside its schema, an index takes only what starts with `$` for a path.
         let is_readable = |field: &Field| self.key_type == KeyType::Hash || field.identifier.starts_with(b"$");
         added.iter().all(is_readable) && *former == Self { fields: fields.to_vec(), ..self.clone() }
     }
 
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+    pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
     /// The hash fields or JSON paths that the schema reads.
-    pub(crate) fn identifiers(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn identifiers(&self) -> impl Iterator<Item = &[u8]> {
         self.fields.iter().map(|field| &field.identifier[..])
     }
 

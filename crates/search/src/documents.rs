@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use roaring::RoaringBitmap;
 
 use super::id_set::bitmap_bytes;
 use super::memory::{doubling_bytes, heap_bytes, tree_bytes};
 use super::prepared::TextSize;
-use crate::slot::{KeySlot, Slot, SlotSet};
 
 pub(super) struct Document<C> {
     pub key: Box<[u8]>,
@@ -45,7 +45,7 @@ impl<C> Document<C> {
 impl<C> Documents<C> {
     pub(super) fn new() -> Self {
         // Clients choose the keys, so the hash is keyed. No result and no id depends on it.
-        let seed = crate::random::draw_u64;
+        let seed = kvorum_runtime::random::draw_u64;
         Self {
             places: Vec::new(),
             ids: RoaringBitmap::new(),

@@ -23,9 +23,9 @@ pub(super) struct PartWriter {
 
 /// The names and values of one row, behind their count.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct EncodedFields<'a>(&'a [u8]);
+pub struct EncodedFields<'a>(&'a [u8]);
 
-pub(crate) type EncodedPart<'a> = Part<&'a [u8], EncodedFields<'a>>;
+pub type EncodedPart<'a> = Part<&'a [u8], EncodedFields<'a>>;
 pub(super) type EncodedRow<'a> = Row<&'a [u8], EncodedFields<'a>>;
 type Field<'a> = (&'a [u8], &'a [u8]);
 
@@ -60,7 +60,7 @@ impl PartWriter {
 
 impl<'a> EncodedPart<'a> {
     /// `None` if the bytes are malformed.
-    pub(crate) fn read(mut bytes: &'a [u8]) -> Option<Self> {
+    pub fn read(mut bytes: &'a [u8]) -> Option<Self> {
         let (total, best_score, row_count): (_, _, usize) = take(&mut bytes)?;
         let mut rows = Vec::with_capacity(row_count.min(bytes.len() / size_of::<f64>()));
         for _ in 0..row_count {

@@ -3,16 +3,17 @@
 //! Client libraries match `Unknown index name`, `Index already exists` and the prefix `Syntax error`, so these texts
 //! are protocol, and none of them starts with `ERR`.
 
+use kvorum_protocol::byte_char;
+
 use super::aggregate::AggregateError;
 use super::memory::Shortage;
 use super::vector::VectorError;
-use crate::protocol::byte_char;
 
 /// An error echoes at most this much of a client's word.
 const ECHO_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub(crate) enum SearchError {
+pub enum SearchError {
     #[error("Unknown index name")]
     UnknownIndex,
     /// Libraries ask FT.INFO whether an index exists. Some look for Redis 8.8's words, and others for the older ones.

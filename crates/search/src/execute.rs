@@ -1,6 +1,7 @@
 //! Answers a request from one index: filter, mask by slots, choose the nearest, score, rank, and load the rows.
 
 use bytes::Bytes;
+use kvorum_protocol::slot::SlotSet;
 use roaring::RoaringBitmap;
 
 use super::content::{Content, FieldValue};
@@ -17,7 +18,6 @@ use super::query::{Knn, VectorClause};
 use super::reply::distance_text;
 use super::request::{Request, Source};
 use super::vector::VectorIndex;
-use crate::slot::SlotSet;
 
 /// Ranking collects at least this many matches beyond the wanted ones before it drops the worst.
 const SPARE_CANDIDATES_MIN: usize = 256;
@@ -60,19 +60,14 @@ pub(super) struct Match<'a> {
 
 impl<C: Content> Index<C> {
     #[cfg(any(test, fuzzing))]
-    pub(crate) fn search(
-        &self,
-        request: &Request,
-        slots: &SlotSet,
-        budget: &Budget<'_>,
-    ) -> Result<super::Part, SearchError> {
+    pub fn search(&self, request: &Request, slots: &SlotSet, budget: &Budget<'_>) -> Result<super::Part, SearchError> {
         let encoded = self.search_within(usize::MAX, request, slots, budget, &mut |_| ())?;
         Ok(postcard::from_bytes(&encoded).expect("a part"))
     }
 
     /// The encoded part of the documents in `slots`. The request must have been parsed with this index's definition.
     /// `note` gets the key of each row. Fails with [`SearchError::NeedsRoom`] as soon as the rows exceed `room_bytes`.
-    pub(crate) fn search_within(
+    pub fn search_within(
         &self,
         room_bytes: usize,
         request: &Request,
@@ -158,12 +153,7 @@ impl<C: Content> Index<C> {
     }
 
     /// The distinct tags of the documents in `slots`, in ascending order.
-    pub(crate) fn tag_values(
-        &self,
-        field: &[u8],
-        slots: &SlotSet,
-        memory: &dyn Allowance,
-    ) -> Result<Vec<Bytes>, SearchError> {
+    pub fn tag_values(&self, field: &[u8], slots: &SlotSet, memory: &dyn Allowance) -> Result<Vec<Bytes>, SearchError> {
         let (position, field) = self.definition.field(field).ok_or(SearchError::NoSuchField)?;
         if !matches!(field.kind, FieldKind::Tag { .. }) {
             return Err(SearchError::NotTagField);

@@ -8,7 +8,7 @@ use super::error::{SearchError, echo};
 use super::vector::VectorSpec;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Field {
+pub struct Field {
     /// The hash field or the JSON path.
     pub identifier: Bytes,
     /// What queries call the field: the word after AS, or else the identifier.
@@ -18,7 +18,7 @@ pub(crate) struct Field {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum FieldKind {
+pub enum FieldKind {
     /// Without a separator, which is the default for JSON, a string is a single tag.
     Tag {
         separator: Option<u8>,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Protocol, Reply};
 
 use super::{Allowance, Budget, Content, Definition, EncodedPart, FieldValue, Index, Prepared, Request, Shortage};
-use crate::protocol::{Protocol, Reply};
-use crate::slot::SlotSet;
 
 const SCHEMA: &str = "index SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
                       v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
@@ -47,7 +47,7 @@ impl Content for Fields {
 
 /// Takes the input's lines as the words of FT.CREATE, and as a query and its options in both dialects. A definition is
 /// refused or survives being stored. A query is refused or runs, with no more rows than matches and no score of NaN.
-pub(crate) fn check_query(input: &[u8]) {
+pub fn check_query(input: &[u8]) {
     let words: Vec<&[u8]> = input.split(|&byte| byte == b'\n').collect();
     if let Ok(definition) = Definition::parse(&words) {
         let stored = definition.to_words();
@@ -62,8 +62,7 @@ pub(crate) fn check_query(input: &[u8]) {
     for (dialect, protocol) in [("1", Protocol::Resp2), ("2", Protocol::Resp3)] {
         let options = ["DIALECT", dialect, "PARAMS", "4", "v", "aa", "x", "2"].map(str::as_bytes);
         let Ok(request) = Request::parse(&definition, &[&words[..1], &options, &words[1..]].concat()) else { continue };
-        let Ok(part) =
-            index.search(&request, &SlotSet::ALL, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+        let Ok(part) = index.search(&request, &SlotSet::ALL, &Budget { is_over: &|| false, memory: &crate::Unlimited })
         else {
             continue;
         };

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kvorum_protocol::slot::KeySlot;
+
 use super::content::{Content, FieldValue};
 use super::definition::Definition;
 use super::dictionary::Dictionary;
@@ -18,12 +20,11 @@ use super::prepared::{
     Entries, Prepared, PreparedField, TextSize, for_each_term, strings, term_copies_bytes, visit_terms,
 };
 use super::vector::{VectorIndex, VectorUpkeep};
-use crate::slot::KeySlot;
 
 /// A removal that needs less working memory than this does not ask for it, so that a full node can free memory.
 const UNASKED_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) struct Index<C> {
+pub struct Index<C> {
     pub(super) definition: Arc<Definition>,
     pub(super) documents: Documents<C>,
     /// In the order of the schema.
@@ -34,7 +35,7 @@ pub(crate) struct Index<C> {
 }
 
 /// A step of background work on a vector field.
-pub(crate) struct Upkeep {
+pub struct Upkeep {
     field: usize,
     step: VectorUpkeep,
 }
@@ -49,14 +50,14 @@ pub(super) struct FieldIndex {
 }
 
 impl<C: Content> Index<C> {
-    pub(crate) fn new(definition: Arc<Definition>) -> Self {
+    pub fn new(definition: Arc<Definition>) -> Self {
         let fields = definition.fields.iter().map(|field| FieldIndex::new(&definition, field)).collect();
         Self { definition, documents: Documents::new(), fields, failure_count: 0, filled_count: None }
     }
 
     /// Takes on the fields that `definition` adds, if any. They get a document when it is put again, and its other
     /// fields keep their entries. Until all are put again, `filled_count` is the number of the earlier fields.
-    pub(crate) fn extend(&mut self, definition: &Arc<Definition>, filled_count: Option<usize>) {
+    pub fn extend(&mut self, definition: &Arc<Definition>, filled_count: Option<usize>) {
         if let added @ [_, ..] = &definition.fields[self.fields.len()..] {
             self.fields.extend(added.iter().map(|field| FieldIndex::new(definition, field)));
             (self.definition, self.failure_count) = (definition.clone(), 0);
@@ -82,7 +83,7 @@ impl<C: Content> Index<C> {
     /// Adds or replaces a document. It must have been prepared with this index's definition.
     ///
     /// § After a failure the index has either the key's whole old version, or nothing of the key.
-    pub(crate) fn try_put(&mut self, prepared: Prepared<C>, memory: &dyn Allowance) -> Result<(), Shortage> {
+    pub fn try_put(&mut self, prepared: Prepared<C>, memory: &dyn Allowance) -> Result<(), Shortage> {
         let Prepared { key, content, fields, reading_bytes } = prepared;
         let Some(fields) = fields else {
             // § The old version must go too, or a search would return content that the key no longer has.
@@ -132,12 +133,12 @@ impl<C: Content> Index<C> {
     }
 
     /// Fails, and changes nothing, if there is no memory to read a very large value again.
-    pub(crate) fn try_remove(&mut self, key: &[u8], memory: &dyn Allowance) -> Result<(), Shortage> {
+    pub fn try_remove(&mut self, key: &[u8], memory: &dyn Allowance) -> Result<(), Shortage> {
         let Some(id) = self.documents.find(key) else { return Ok(()) };
         self.reserve_reading(id, memory).map(|()| self.remove_id(id))
     }
 
-    pub(crate) fn remove_key_slot(&mut self, key_slot: KeySlot, memory: &dyn Allowance) -> Result<(), Shortage> {
+    pub fn remove_key_slot(&mut self, key_slot: KeySlot, memory: &dyn Allowance) -> Result<(), Shortage> {
         for id in self.documents.in_key_slot(key_slot) {
             self.reserve_reading(id, memory)?;
             self.remove_id(id);
@@ -151,7 +152,7 @@ impl<C: Content> Index<C> {
         (size_of::<Self>() + self.documents.bytes()) as u64 + fields
     }
 
-    pub(crate) fn stats(&self) -> IndexStats {
+    pub fn stats(&self) -> IndexStats {
         let mut stats = IndexStats {
             documents: self.documents.len() as u64,
             failures: self.failure_count,
@@ -171,7 +172,7 @@ impl<C: Content> Index<C> {
     }
 
     /// Plans a small step of linking or sweeping a graph. `None` if there is no such work.
-    pub(crate) fn plan_upkeep(&self) -> Option<Upkeep> {
+    pub fn plan_upkeep(&self) -> Option<Upkeep> {
         let vectors =
             self.fields.iter().enumerate().filter_map(|(field, index)| Some((field, index.vectors.as_ref()?)));
         // The longest backlog goes first, so that steady writes to one field do not starve the others.
@@ -181,7 +182,7 @@ impl<C: Content> Index<C> {
     }
 
     /// Puts and removals may have come between the plan and this call.
-    pub(crate) fn apply_upkeep(&mut self, upkeep: Upkeep) {
+    pub fn apply_upkeep(&mut self, upkeep: Upkeep) {
         if let Some(vectors) = self.fields.get_mut(upkeep.field).and_then(|index| index.vectors.as_mut()) {
             vectors.apply_upkeep(upkeep.step);
         }
@@ -205,7 +206,7 @@ impl<C: Content> Index<C> {
 
 impl Upkeep {
     /// See [`VectorUpkeep::pay`].
-    pub(crate) fn pay(&mut self, memory: &dyn Allowance) -> bool {
+    pub fn pay(&mut self, memory: &dyn Allowance) -> bool {
         self.step.pay(memory)
     }
 }

@@ -45,7 +45,7 @@ const LANGUAGES_WITHOUT_STEMMER: [&str; 11] = [
 
 /// A position in the table of languages. The default is English.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Language(usize);
+pub struct Language(usize);
 
 impl Language {
     pub(super) fn parse(word: &[u8]) -> Result<Self, SearchError> {

@@ -3,6 +3,8 @@
 //! The engine is pure: it has no clock, lock or thread, and it sees keys only through [`Content`]. An index is a
 //! function of its definition and the documents that were put into it. Each group's index answers a request with a
 //! [`Part`], and the node that the client asked merges the parts.
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod aggregate;
 mod arguments;
@@ -40,20 +42,22 @@ mod tokens;
 mod vector;
 
 #[cfg(fuzzing)]
-pub(crate) use aggregate::check_expression;
-pub(crate) use aggregate::{Aggregation, Table};
-pub(crate) use content::{Content, FieldValue, JsonValue};
-pub(crate) use definition::{Definition, KeyType};
-pub(crate) use encoded::EncodedPart;
-pub(crate) use error::SearchError;
+pub use aggregate::check_expression;
+pub use aggregate::{Aggregation, Table};
+pub use content::{Content, FieldValue, JsonValue};
+pub use definition::{Definition, KeyType};
+pub use encoded::EncodedPart;
+pub use error::SearchError;
 #[cfg(any(test, fuzzing))]
-pub(crate) use fuzzing::check_query;
-pub(crate) use index::Index;
-pub(crate) use memory::{Allowance, Shortage, Unlimited};
-pub(crate) use part::{Budget, IndexStats, Part, Row};
-pub(crate) use prepared::Prepared;
-pub(crate) use request::{Request, RowOptions};
-pub(crate) use vector::{
+pub use fuzzing::check_query;
+pub use index::Index;
+pub use memory::{Allowance, Shortage, Unlimited};
+pub(crate) use part::Row;
+pub use part::{Budget, IndexStats, Part};
+pub use prepared::Prepared;
+pub use request::Request;
+pub(crate) use request::RowOptions;
+pub use vector::{
     Algorithm as VectorAlgorithm, Demand, Element as VectorElement, Metric as VectorMetric, Vector, VectorIndex,
     VectorSpec,
 };

@@ -3,14 +3,14 @@
 use std::cell::Cell;
 
 /// The memory that one job may take. A small allocation may be counted after it is made, and a large one before.
-pub(crate) trait Allowance {
+pub trait Allowance {
     /// Makes sure that `bytes` can be used until the next call, without counting them.
     fn reserve(&self, bytes: usize) -> Result<(), Shortage>;
 
     fn spend(&self, bytes: usize) -> Result<(), Shortage>;
 }
 
-pub(crate) struct Unlimited;
+pub struct Unlimited;
 
 /// For memory that is freed again before the job goes on: it is reserved in the job's allowance, and never counted.
 pub(super) struct Passing<'a> {
@@ -20,7 +20,7 @@ pub(super) struct Passing<'a> {
 
 /// A request for this many bytes was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shortage(pub usize);
+pub struct Shortage(pub usize);
 
 impl Allowance for Unlimited {
     fn reserve(&self, _: usize) -> Result<(), Shortage> {

@@ -107,7 +107,7 @@ impl SortValue {
 
 impl Request {
     /// Combines the parts of groups that cover disjoint slots, and cuts out the requested page.
-    pub(crate) fn merge<K: AsRef<[u8]>, F>(&self, parts: Vec<Part<K, F>>) -> Part<K, F> {
+    pub fn merge<K: AsRef<[u8]>, F>(&self, parts: Vec<Part<K, F>>) -> Part<K, F> {
         let mut total = parts.iter().map(|part| part.total).fold(0, u64::saturating_add);
         let best_score = parts.iter().map(|part| part.best_score).fold(0.0, f64::max);
         let row_count: usize = parts.iter().map(|part| part.rows.len()).sum();

@@ -17,7 +17,7 @@ const STEPS_PER_CHECK: usize = 4096;
 
 /// The matches of one group, or of all groups after the merge.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Part<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
+pub struct Part<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
     /// The number of matches, including those without a row.
     pub total: u64,
     /// The highest score of all matches, if scores were computed.
@@ -26,7 +26,7 @@ pub(crate) struct Part<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Row<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
+pub struct Row<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
     pub key: Key,
     pub score: f64,
     /// Names and values, starting with the distances that the query yields.
@@ -38,7 +38,7 @@ pub(crate) struct Row<Key = Bytes, Fields = Vec<(Bytes, Bytes)>> {
 
 /// A row's value of the SORTBY field.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) enum SortValue {
+pub enum SortValue {
     #[default]
     Missing,
     Number(f64),
@@ -47,7 +47,7 @@ pub(crate) enum SortValue {
 
 /// The figures of one replica's index. They add up over groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IndexStats {
+pub struct IndexStats {
     pub documents: u64,
     /// Versions of keys that were kept out of the index because a value did not fit its field.
     pub failures: u64,
@@ -64,7 +64,7 @@ pub(crate) struct IndexStats {
 
 /// Tells a query when to give up. The engine has no clock.
 #[derive(Clone, Copy)]
-pub(crate) struct Budget<'a> {
+pub struct Budget<'a> {
     pub is_over: &'a dyn Fn() -> bool,
     pub memory: &'a dyn Allowance,
 }

@@ -29,7 +29,7 @@ const TERM_COPIES_MAX: usize = 4;
 const ELEMENT_BYTES: usize = 48;
 
 /// A version of a key, ready for [`super::Index::try_put`].
-pub(crate) struct Prepared<C> {
+pub struct Prepared<C> {
     pub(super) key: Bytes,
     pub(super) content: C,
     /// One for each field of the schema. `None` if a value does not fit its field.
@@ -91,12 +91,7 @@ impl<C: Content> Prepared<C> {
         Self::within(definition, key, content, &super::Unlimited).expect("there is no limit")
     }
 
-    pub(crate) fn within(
-        definition: &Definition,
-        key: Bytes,
-        content: C,
-        memory: &dyn Allowance,
-    ) -> Result<Self, Shortage> {
+    pub fn within(definition: &Definition, key: Bytes, content: C, memory: &dyn Allowance) -> Result<Self, Shortage> {
         memory.spend(size_of::<Self>() + definition.fields.len() * size_of::<PreparedField>())?;
         let (mut fields, mut reading_bytes) = (Vec::with_capacity(definition.fields.len()), 0);
         for field in &definition.fields {
@@ -121,7 +116,7 @@ impl<C: Content> Prepared<C> {
     }
 
     /// The content, if a value does not fit its field and the index will not keep it.
-    pub(crate) fn unfit_content(&self) -> Option<&C> {
+    pub fn unfit_content(&self) -> Option<&C> {
         self.fields.is_none().then_some(&self.content)
     }
 }

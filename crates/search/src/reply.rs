@@ -1,5 +1,7 @@
 //! The replies of FT.SEARCH and FT.INFO. Libraries read parts of FT.INFO by position, so its order is protocol.
 
+use kvorum_protocol::{Protocol, Reply};
+
 use super::definition::Definition;
 use super::encoded::{EncodedPart, EncodedRow};
 use super::field::{Field, FieldKind};
@@ -7,7 +9,6 @@ use super::language::Language;
 use super::part::{IndexStats, SortValue};
 use super::request::Request;
 use super::vector::Algorithm;
-use crate::protocol::{Protocol, Reply};
 
 const DISTANCE_DIGITS: i32 = 12;
 const SORT_KEY_DIGITS: i32 = 17;
@@ -62,7 +63,7 @@ pub(super) fn reply_results<T>(
 
 impl Request {
     /// Writes the reply of FT.SEARCH.
-    pub(crate) fn reply(&self, merged: &EncodedPart<'_>, reply: &mut Reply) {
+    pub fn reply(&self, merged: &EncodedPart<'_>, reply: &mut Reply) {
         let total = i64::try_from(merged.total).unwrap_or(i64::MAX);
         let row_length =
             1 + usize::from(self.has_scores) + usize::from(self.has_sort_keys) + usize::from(self.has_content);
@@ -110,7 +111,7 @@ impl Request {
 impl Definition {
     /// Writes the reply of FT.INFO. `percent_indexed` is a fraction from 0 to 1, as in Redis, and `None` for a
     /// suspended index. Redis's fields come first, in its order, and those that Kvorum does not measure are 0.
-    pub(crate) fn reply_info(&self, stats: &IndexStats, percent_indexed: Option<f64>, reply: &mut Reply) {
+    pub fn reply_info(&self, stats: &IndexStats, percent_indexed: Option<f64>, reply: &mut Reply) {
         let (is_suspended, percent_indexed) = (percent_indexed.is_none(), percent_indexed.unwrap_or(0.0));
         let megabytes = |bytes: u64| Value::Real(bytes as f64 / f64::from(1 << 20));
         let mean = |sum: u64, count: u64| Value::Real(if count == 0 { 0.0 } else { sum as f64 / count as f64 });

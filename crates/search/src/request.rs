@@ -21,7 +21,7 @@ const LISTED_FIELDS_MAX: usize = 1024;
 const IN_KEYS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Request {
+pub struct Request {
     pub(super) query: Query,
     pub(super) scorer: Scorer,
     pub(super) order: Order,
@@ -78,7 +78,7 @@ struct Pending<'a> {
 
 impl Request {
     /// Reads the words after `FT.SEARCH name`.
-    pub(crate) fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
+    pub fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
         let mut arguments = Arguments(words);
         let text = arguments.value("FT.SEARCH")?;
         let mut request = Self { page: DEFAULT_PAGE, has_content: true, ..Self::for_keys(definition, 0) };
@@ -136,7 +136,7 @@ impl Request {
     }
 
     /// A request for any `count_max` keys of the index.
-    pub(crate) fn for_keys(_definition: &Definition, count_max: usize) -> Self {
+    pub fn for_keys(_definition: &Definition, count_max: usize) -> Self {
         Self {
             query: Query { filter: Node::All, ranges: Vec::new(), knn: None },
             scorer: Scorer::default(),
@@ -152,7 +152,7 @@ impl Request {
     }
 
     /// The TIMEOUT option. In Redis, 0 means no limit.
-    pub(crate) fn timeout_ms(&self) -> Option<u64> {
+    pub fn timeout_ms(&self) -> Option<u64> {
         self.timeout_ms
     }
 

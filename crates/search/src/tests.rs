@@ -8,11 +8,12 @@ mod replies;
 
 use std::sync::Arc;
 
+use kvorum_protocol::slot::SlotSet;
+
 use super::fuzzing::Fields;
 use super::{Budget, Definition, Index, Part, Prepared, Request, SearchError};
-use crate::slot::SlotSet;
 
-const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::search::Unlimited };
+const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::Unlimited };
 
 fn words(text: &str) -> Vec<&[u8]> {
     text.split_whitespace().map(str::as_bytes).collect()

@@ -5,22 +5,23 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::NodeId;
-use crate::command::{
-    self, Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target,
-    TransactionCommand, WireError,
+use kvorum_command::{
+    Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target, TransactionCommand,
+    WireError,
 };
-use crate::group::Group;
-use crate::protocol::Args;
-use crate::replication::Route;
-use crate::script::{Program, script_flags};
-use crate::server::client::{Queued, Session, Transaction};
-use crate::server::commands;
-use crate::server::leader::{Detour, argument_bytes, moved, refusal_at, target_of};
-use crate::server::per_group::Merge;
-use crate::server::pubsub::{ShardRoute, route_shard_command};
-use crate::server::state::{Paused, Shared};
-use crate::slot::KeySlot;
+use kvorum_control::replication::Route;
+use kvorum_group::Group;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_script::{Program, script_flags};
+use kvorum_topology::NodeId;
+
+use crate::client::{Queued, Session, Transaction};
+use crate::commands;
+use crate::leader::{Detour, argument_bytes, moved, refusal_at, target_of};
+use crate::per_group::Merge;
+use crate::pubsub::{ShardRoute, route_shard_command};
+use crate::state::{Paused, Shared};
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
@@ -95,7 +96,7 @@ pub fn dispatch(
     paused: Option<Paused>,
     spare: &mut Spare,
 ) -> Dispatch {
-    let row = match command::table::resolve(args) {
+    let row = match kvorum_command::table::resolve(args) {
         Ok(row) => row,
         Err(_) if is_named(args, &[b"post", b"host:"]) => return Dispatch::CrossProtocol,
         Err(error) => return Dispatch::Refused { row: nearest_row(args), error },
@@ -219,9 +220,9 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
 
 /// The row that a refused request counts for: none for an unknown subcommand, as in Redis.
 fn nearest_row(args: &Args<'_>) -> Option<&'static Row> {
-    let row = args.get(0).and_then(command::table::lookup)?;
+    let row = args.get(0).and_then(kvorum_command::table::lookup)?;
     match args.get(1) {
-        Some(word) if row.is_container() => command::table::subcommand(row, word),
+        Some(word) if row.is_container() => kvorum_command::table::subcommand(row, word),
         Some(_) | None => Some(row),
     }
 }
@@ -265,7 +266,7 @@ pub fn dispatch_keyed(
     spare: &mut Spare,
 ) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
-    if argument_bytes(args) > command::op::ARGUMENT_BYTES_MAX {
+    if argument_bytes(args) > kvorum_command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
     }
     let target = match target_of(row, args, shared) {
@@ -307,7 +308,7 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
         return None;
     }
     let target =
-        target_of(row, args, shared).ok().filter(|_| argument_bytes(args) <= command::op::ARGUMENT_BYTES_MAX)?;
+        target_of(row, args, shared).ok().filter(|_| argument_bytes(args) <= kvorum_command::op::ARGUMENT_BYTES_MAX)?;
     Some(Keyed { target, group: shared.replication.routes.follower_of(target.key_slot)? })
 }
 

@@ -41,6 +41,11 @@
 //! | `backup/leader` (thread) | image being fetched | room for a piece | encodes keys as RDB |
 //! | `commands/peer_answers` | node | peers | answers for this node's clients, scripts, and hot and large keys |
 //! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
+
+// The futures of a connection nest deeper than the default allows for computing their layout.
+#![recursion_limit = "256"]
 
 mod backup;
 mod batch;
@@ -61,19 +66,19 @@ mod stats;
 
 pub use backup::run_saves;
 pub use client::notify_clients;
-pub use commands::{REDIS_VERSION, answer_peers};
-pub(crate) use commands::{
-    hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit, reset_libraries,
-    traffic_everywhere,
+pub use commands::{
+    REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit,
+    reset_libraries, traffic_everywhere,
 };
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use net::SimulatedConnection;
-pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};
-pub use net::{Listener, serve_again};
-pub(crate) use pubsub::publish;
-pub use pubsub::{end_moved_subscriptions, relay_messages};
+pub use net::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
+pub use pubsub::{end_moved_subscriptions, publish, relay_messages};
 pub use remote::serve_peers;
-pub(crate) use sentinel::SentinelListener;
+pub use sentinel::SentinelListener;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Push, Shared, Signal, Source};
-pub use stats::Stats;
-pub(crate) use stats::{KeyName, TrafficSample};
+pub use stats::{KeyName, Stats, TrafficSample};
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;

@@ -1,14 +1,14 @@
 //! Simulated clients that run the workloads of `bank/`. Each has one request under way, on a connection that it keeps.
 
+use kvorum_protocol::{Frame, decode_frame};
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::protocol::{Frame, decode_frame};
-use crate::simulation::bank::{Answer, Bank, ClientKind, Request, Role};
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::network::node_of;
-use crate::simulation::queue_calls::pick;
-use crate::simulation::queue_clients::flatten;
-use crate::simulation::world::World;
+use crate::bank::{Answer, Bank, ClientKind, Request, Role};
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::network::node_of;
+use crate::queue_calls::pick;
+use crate::queue_clients::flatten;
+use crate::world::World;
 
 /// A cluster without faults answers within this time.
 const ASK_MS_MAX: u64 = 20_000;

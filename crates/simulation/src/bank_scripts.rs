@@ -5,19 +5,20 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::cluster::GroupId;
-use crate::command::{ReadOutcome, Target, key_slot_of, table};
-use crate::group::set_probe;
-use crate::keyspace::{Keyspace, Time};
-use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::raft::set_interleaving;
-use crate::simulation::bank::{Bank, CLIENT_ROLES, ClientKind, Role, view_of};
-use crate::simulation::bank_clients::{BankClient, answers_of};
-use crate::simulation::faults::{self, FAULT_MS_MAX};
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::scripts::{LEADER_WAIT_MS_MAX, others};
-use crate::simulation::world::World;
-use crate::slot::{KeySlot, Slot};
+use kvorum_command::{ReadOutcome, Target, key_slot_of, table};
+use kvorum_group::set_probe;
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_raft::set_interleaving;
+use kvorum_topology::GroupId;
+
+use crate::bank::{Bank, CLIENT_ROLES, ClientKind, Role, view_of};
+use crate::bank_clients::{BankClient, answers_of};
+use crate::faults::{self, FAULT_MS_MAX};
+use crate::scenario::{ByLength, Scenario};
+use crate::scripts::{LEADER_WAIT_MS_MAX, others};
+use crate::world::World;
 
 /// A single group, so that a transaction may use keys of several slots.
 pub const JOINT_BANK: Scenario =

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_runtime::random::simulated::Chance;
+use kvorum_server::SimulatedConnection;
 use parking_lot::Mutex;
 
-use crate::random::simulated::Chance;
-use crate::server::SimulatedConnection;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::history::{Call, History, Outcome};
-use crate::simulation::network::node_of;
-use crate::simulation::node::Machine;
+use crate::bank::ClientKind;
+use crate::history::{Call, History, Outcome};
+use crate::network::node_of;
+use crate::node::Machine;
 
 /// A call that takes longer is given up: its outcome is unknown, and it may happen yet.
 const PATIENCE_MS: u64 = 15_000;

@@ -4,16 +4,16 @@
 
 use std::sync::Arc;
 
+use kvorum_server::SimulatedConnection;
 use parking_lot::Mutex;
 
-use crate::server::SimulatedConnection;
-use crate::simulation::bank_scripts::PLAIN_MOVING_BANK;
-use crate::simulation::client::put;
-use crate::simulation::memory_scripts::MEMORY_RESTARTS;
-use crate::simulation::mixed_scripts::MOVING_MIXED;
-use crate::simulation::outcome_scripts::EXACT_OUTCOMES;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
+use crate::bank_scripts::PLAIN_MOVING_BANK;
+use crate::client::put;
+use crate::memory_scripts::MEMORY_RESTARTS;
+use crate::mixed_scripts::MOVING_MIXED;
+use crate::outcome_scripts::EXACT_OUTCOMES;
+use crate::scenario::Scenario;
+use crate::world::World;
 
 pub const COLD_FAULTS: Scenario = Scenario { name: "cold-faults", spills: true, ..Scenario::drawn() };
 pub const COLD_BANK: Scenario = Scenario { name: "cold-bank", spills: true, ..PLAIN_MOVING_BANK };

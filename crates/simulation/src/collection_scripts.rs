@@ -3,16 +3,17 @@
 //! No acknowledged element may be lost or delivered twice (`queues.rs`), no client may stay blocked on a key that has
 //! elements, and replicas must be equal. The usual clients stay idle, because SWAPDB would take their keys away.
 
-use crate::cluster::GroupId;
-use crate::raft::set_interleaving;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::faults::{self, FAULT_MS_MAX};
-use crate::simulation::queue_calls::{Call, Effect, pick};
-use crate::simulation::queue_clients::QueueClients;
-use crate::simulation::queues::{KINDS, Kind, Place, Queue};
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::set_interleaving;
+use kvorum_topology::GroupId;
+
+use crate::bank::ClientKind;
+use crate::faults::{self, FAULT_MS_MAX};
+use crate::queue_calls::{Call, Effect, pick};
+use crate::queue_clients::QueueClients;
+use crate::queues::{KINDS, Kind, Place, Queue};
+use crate::scenario::Scenario;
+use crate::world::World;
 
 /// A single group, so that a command may use keys of several slots.
 pub const JOINT_COLLECTIONS: Scenario =

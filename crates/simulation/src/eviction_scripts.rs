@@ -2,13 +2,14 @@
 //!
 //! The usual clients stay idle, because their checks assume that no key is evicted.
 
-use crate::config::EvictionPolicy;
-use crate::server::SimulatedConnection;
-use crate::simulation::client::put;
-use crate::simulation::faults;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
-use crate::slot::KeySlot;
+use kvorum_config::EvictionPolicy;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_server::SimulatedConnection;
+
+use crate::client::put;
+use crate::faults;
+use crate::scenario::Scenario;
+use crate::world::World;
 
 pub const EVICTIONS: Scenario = Scenario {
     name: "evictions",

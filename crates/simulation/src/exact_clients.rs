@@ -2,9 +2,9 @@
 
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::simulation::bank_clients::answers_of;
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::world::World;
+use crate::bank_clients::answers_of;
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::world::World;
 
 pub const CLOSED: &str = "(closed)";
 const ANSWER_MS_MAX: u64 = 30_000;

@@ -1,9 +1,10 @@
 //! What goes wrong, when, and for how long: drawn from the seed.
 
-use crate::config::Storage;
-use crate::raft::Fsync;
-use crate::simulation::scenario::ByLength;
-use crate::simulation::world::{Later, World};
+use kvorum_config::Storage;
+use kvorum_raft::Fsync;
+
+use crate::scenario::ByLength;
+use crate::world::{Later, World};
 
 /// No fault that [`begin`] draws lasts longer.
 pub const FAULT_MS_MAX: u64 = 7100;

@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kvorum::node;
+use kvorum_control::bootstrap::{Newcomer, power_loss};
+use kvorum_protocol::slot::Spread;
+use kvorum_raft::{Membership, NodeFile, NodeRecord, known_level};
+use kvorum_runtime::random;
+use kvorum_topology::{Action, Address, ClusterId, FormingNode, GroupId, MetaOp, NodeId, PlanSeed, Probe, Topology};
 use parking_lot::Mutex;
 
-use crate::bootstrap::{Newcomer, power_loss};
-use crate::cluster::{Action, Address, ClusterId, FormingNode, GroupId, MetaOp, NodeId, PlanSeed, Probe, Topology};
-use crate::node;
-use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
-use crate::random;
-use crate::simulation::node::Machine;
-use crate::slot::Spread;
+use crate::node::Machine;
 
 /// Between two rounds of questions.
 pub const ROUND_MS: u64 = 100;

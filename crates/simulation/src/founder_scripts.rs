@@ -1,10 +1,11 @@
 //! Scripts of clusters that lose a node as they are founded.
 
-use crate::cluster::GroupId;
-use crate::simulation::invariants::Seen;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::others;
-use crate::simulation::world::{Later, World};
+use kvorum_topology::GroupId;
+
+use crate::invariants::Seen;
+use crate::scenario::Scenario;
+use crate::scripts::others;
+use crate::world::{Later, World};
 
 /// A node is lost with its disk, cut off or stopped just when the topology names it to create a group. It may or may
 /// not have created the group by then.

@@ -2,9 +2,10 @@
 //! node is killed or cut off, and in which nodes stay away until they are given up. Groups and slots come and go with
 //! the nodes.
 
-use crate::cluster::GroupId;
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::world::{Later, World};
+use kvorum_topology::GroupId;
+
+use crate::scenario::{ByLength, Scenario};
+use crate::world::{Later, World};
 
 /// Three nodes, two more to come and go.
 pub const GROWTH: Scenario =

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::collections::SortedMap;
+use kvorum_runtime::collections::SortedMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {

@@ -1,11 +1,11 @@
 //! A client's connection that lasts for several requests, owned by a task on the client's node.
 
 use bytes::BytesMut;
+use kvorum_protocol::encode_command;
+use kvorum_server::SimulatedConnection;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::protocol::encode_command;
-use crate::server::SimulatedConnection;
-use crate::simulation::node::Machine;
+use crate::node::Machine;
 
 /// Closed without a reply if the connection is closed or its node ends.
 pub type Replies = oneshot::Receiver<BytesMut>;

@@ -3,12 +3,13 @@
 //! § No repeated step may take effect; `group/state_machine/slots.rs` and `cluster/moves.rs` say why. False steps are
 //! never sent, such as an outcome that the move did not have, or a clean-up that a group has not done yet.
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
-use crate::collections::SortedMap;
-use crate::group::{Attempt, MoveOp, Outcome};
-use crate::simulation::world::World;
-use crate::slot::Slot;
+use kvorum_group::{Attempt, MoveOp, Outcome};
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
+
+use crate::world::World;
 
 /// Decided moves of the run, as they were last seen.
 #[derive(Default)]

@@ -4,9 +4,12 @@
 //! its own runtime with a paused clock. `World` steps the nodes a millisecond at a time, in one thread. A run follows a
 //! `Scenario`, which is random faults or a script. No simulation library is used, because the disk and the clocks were
 //! already replaceable, and streams needed only one trait (`raft/transport/wire.rs`). Clocks, random numbers, the place
-//! where blocking work runs, and planted bugs (`planted.rs`) are compiled differently under test. The simulation does
-//! not cover the socket loops, forming and joining over sockets, real fsync, threads, or `node.kvn`, which is on the
-//! real disk; see `tests/` for those.
+//! where blocking work runs, and planted bugs (`planted.rs`) have hooks in builds with debug assertions. The simulation
+//! does not cover the socket loops, forming and joining over sockets, real fsync, threads, or `node.kvn`, which is on
+//! the real disk; see `tests/` for those.
+
+#![cfg(test)]
+#![recursion_limit = "256"]
 
 mod bank;
 mod bank_clients;
@@ -57,3 +60,6 @@ mod standby_scripts;
 mod total;
 mod whole;
 mod world;
+
+#[global_allocator]
+static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;

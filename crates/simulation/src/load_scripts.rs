@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::server::SimulatedConnection;
-use crate::simulation::client::put;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::FIRST;
-use crate::simulation::world::World;
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_server::SimulatedConnection;
+use kvorum_topology::GroupId;
+
+use crate::client::put;
+use crate::scenario::Scenario;
+use crate::scripts::FIRST;
+use crate::world::World;
 
 /// Four slots of one group get nearly all requests.
 pub const HOT_SLOTS: Scenario = Scenario { name: "hot-slots", disturb: hot_slots, ..Scenario::drawn() };

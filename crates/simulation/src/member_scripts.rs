@@ -1,11 +1,12 @@
 //! Scripts of nodes that come and go: who carries the change out, or the node itself, is lost at each of its moments.
 
-use crate::cluster::{GroupId, NodeId, Topology};
-use crate::raft::MembershipStatus;
-use crate::simulation::invariants::Seen;
-use crate::simulation::move_scripts::crash;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
+use kvorum_raft::MembershipStatus;
+use kvorum_topology::{GroupId, NodeId, Topology};
+
+use crate::invariants::Seen;
+use crate::move_scripts::crash;
+use crate::scenario::Scenario;
+use crate::world::World;
 
 /// A fourth node joins and is removed, over and over. At each stage the meta leader, the leader of the changing group
 /// and the node itself are lost, both singly and together.

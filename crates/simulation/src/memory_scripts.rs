@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::GroupId;
-use crate::config::Storage;
-use crate::group::Group;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::faults;
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::scripts::{FIRST, await_leader, others};
-use crate::simulation::world::{Later, World};
-use crate::slot::KeySlot;
+use kvorum_config::Storage;
+use kvorum_group::Group;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::GroupId;
+
+use crate::bank::ClientKind;
+use crate::faults;
+use crate::scenario::{ByLength, Scenario};
+use crate::scripts::{FIRST, await_leader, others};
+use crate::world::{Later, World};
 
 /// The usual clients and drawn faults, with one node restarted or wiped whenever the others can spare it.
 pub const MEMORY_RESTARTS: Scenario =

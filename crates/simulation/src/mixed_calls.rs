@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::simulation::bank::Answer;
-use crate::simulation::history::{self, Outcome};
-use crate::simulation::world::World;
+use crate::bank::Answer;
+use crate::history::{self, Outcome};
+use crate::world::World;
 
 const TOKEN_BYTES: usize = 6;
 /// What a script appends before it is stopped.

@@ -2,13 +2,13 @@
 
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::simulation::bank::ClientKind;
-use crate::simulation::bank_clients::answers_of;
-use crate::simulation::history::Outcome;
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::mixed_calls::{Call, Kind, Ledger, Seen};
-use crate::simulation::network::node_of;
-use crate::simulation::world::World;
+use crate::bank::ClientKind;
+use crate::bank_clients::answers_of;
+use crate::history::Outcome;
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::mixed_calls::{Call, Kind, Ledger, Seen};
+use crate::network::node_of;
+use crate::world::World;
 
 /// A pipeline that takes longer is given up: its outcome is unknown, and it may happen yet.
 const PATIENCE_MS: u64 = 4000;

@@ -1,17 +1,18 @@
 //! Scripts in which clients send mixed pipelines: at random through faults, and at the moments that test a script's
 //! answer, a watch or a stop. The usual clients stay idle.
 
-use crate::cluster::GroupId;
-use crate::config::ReadMode;
-use crate::simulation::bank_scripts::until;
-use crate::simulation::faults;
-use crate::simulation::mixed_calls::{Event, Kind};
-use crate::simulation::mixed_clients::MixedClients;
-use crate::simulation::queue_calls::pick;
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
-use crate::simulation::world::World;
-use crate::slot::KeySlot;
+use kvorum_config::ReadMode;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::GroupId;
+
+use crate::bank_scripts::until;
+use crate::faults;
+use crate::mixed_calls::{Event, Kind};
+use crate::mixed_clients::MixedClients;
+use crate::queue_calls::pick;
+use crate::scenario::{ByLength, Scenario};
+use crate::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
+use crate::world::World;
 
 const ONE_GROUP: Scenario = Scenario { groups: Some(1), ..Scenario::drawn() };
 

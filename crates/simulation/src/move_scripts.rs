@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::{GroupId, MoveState};
-use crate::group::Held;
-use crate::simulation::invariants::Seen;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, PARK_MS_MAX, others};
-use crate::simulation::world::{Later, World};
-use crate::slot::{KeySlot, Slot};
+use kvorum_group::Held;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_topology::{GroupId, MoveState};
+
+use crate::invariants::Seen;
+use crate::scenario::Scenario;
+use crate::scripts::{FIRST, LEADER_WAIT_MS_MAX, PARK_MS_MAX, others};
+use crate::world::{Later, World};
 
 /// After each step of a slot move, the leaders of the source, the target and the meta group are killed, both singly and
 /// together, while other nodes keep running. Steps of older moves arrive late.

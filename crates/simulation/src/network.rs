@@ -13,11 +13,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kvorum_raft::{Copied, Listener, Stream, Wire, WrittenFrames};
+use kvorum_runtime::random::simulated::Chance;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::raft::{Copied, Listener, Stream, Wire, WrittenFrames};
-use crate::random::simulated::Chance;
 
 /// Bytes under way in one direction before the writer waits.
 const WINDOW_BYTES: usize = 256 << 10;

@@ -7,6 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kvorum::node::{self, Ground};
+use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
+use kvorum_control::bootstrap::power_loss;
+use kvorum_control::rebalance;
+use kvorum_control::standby::{Dial, Site};
+use kvorum_raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
+use kvorum_runtime::clock::{self, Boottime, Timestamp};
+use kvorum_runtime::random;
+use kvorum_runtime::random::simulated::Chance;
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_server::Shared;
+use kvorum_topology::Address;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -14,23 +26,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bootstrap::power_loss;
-use crate::clock::{self, Boottime, Timestamp};
-use crate::cluster::Address;
-use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
-use crate::node::{self, Ground};
-use crate::raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
-use crate::random;
-use crate::random::simulated::Chance;
-use crate::rebalance;
-use crate::server::Shared;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::forming::Forming;
-use crate::simulation::network::{Network, SimulatedWire, host_of};
-use crate::simulation::pair::Gateway;
-use crate::simulation::scenario::Scenario;
-use crate::standby::{Dial, Site};
-use crate::task::{self, Spawn};
+use crate::bank::ClientKind;
+use crate::forming::Forming;
+use crate::network::{Network, SimulatedWire, host_of};
+use crate::pair::Gateway;
+use crate::scenario::Scenario;
 
 /// Why a node ends that the others have let go of.
 pub const REMOVED: &str = "it was removed";
@@ -344,12 +344,12 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     tasks.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
     let shared = Arc::new(Shared::new(replication, config, None, parameters));
     shared.observe_groups();
-    tasks.start(crate::server::serve_peers(
+    tasks.start(kvorum_server::serve_peers(
         shared.clone(),
         vec![tokio::runtime::Handle::current()],
         std::future::pending(),
     ));
-    tasks.start(crate::server::answer_peers(shared.clone()));
+    tasks.start(kvorum_server::answer_peers(shared.clone()));
     *slot.lock() = Some(shared);
     let mut running = JoinSet::new();
     running.start(coordinator.run(stopped));

@@ -1,14 +1,15 @@
 //! Scripts for exact outcomes (`group/outcomes/`). Leaders fail, while the clients' own node, the origin, lives.
 
-use crate::cluster::{GroupId, UserEdits, UserRules};
-use crate::config::Storage;
-use crate::replication::UserFailure;
-use crate::simulation::bank_scripts::hand_over;
-use crate::simulation::exact_clients::{CLOSED, ExactClient, ExactLoad, KEYS};
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
-use crate::simulation::world::{Later, World};
-use crate::slot::KeySlot;
+use kvorum_config::Storage;
+use kvorum_control::replication::UserFailure;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::{GroupId, UserEdits, UserRules};
+
+use crate::bank_scripts::hand_over;
+use crate::exact_clients::{CLOSED, ExactClient, ExactLoad, KEYS};
+use crate::scenario::{ByLength, Scenario};
+use crate::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
+use crate::world::{Later, World};
 
 /// Leaders are killed, paused and cut off under load, and every other successor fails too. The origin has no replica.
 pub const EXACT_OUTCOMES: Scenario = Scenario {

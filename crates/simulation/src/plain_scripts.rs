@@ -3,14 +3,15 @@
 //! The *origin* is the node that a client is connected to. The workloads of `bank_scripts.rs` and
 //! `collection_scripts.rs` have plain variants there, and `silent_leader.rs` has one more script.
 
-use crate::cluster::GroupId;
-use crate::simulation::bank::{Bank, Role};
-use crate::simulation::bank_clients::BankClient;
-use crate::simulation::bank_scripts::{ELECTION_MS, TAG, hand_over, move_to, slot, transfer_some, until};
-use crate::simulation::history::Outcome;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{FIRST, others};
-use crate::simulation::world::World;
+use kvorum_topology::GroupId;
+
+use crate::bank::{Bank, Role};
+use crate::bank_clients::BankClient;
+use crate::bank_scripts::{ELECTION_MS, TAG, hand_over, move_to, slot, transfer_some, until};
+use crate::history::Outcome;
+use crate::scenario::Scenario;
+use crate::scripts::{FIRST, others};
+use crate::world::World;
 
 /// Links to the leader are reset while they carry writes. The leader lives on and commits what has reached it.
 pub const BROKEN_LINKS: Scenario =

@@ -3,30 +3,31 @@
 
 use std::collections::BTreeSet;
 
-use crate::planted::{Bug, plant};
-use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
-use crate::simulation::cold_scripts::COLD_READS;
-use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
-use crate::simulation::eviction_scripts::EVICTIONS;
-use crate::simulation::founder_scripts::LOST_FOUNDER;
-use crate::simulation::member_scripts::MEMBER_CRASHES;
-use crate::simulation::memory_scripts::DROPPED_KEYS;
-use crate::simulation::mixed_scripts::{DEPOSED_READS, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
-use crate::simulation::move_scripts::MOVE_CRASHES;
-use crate::simulation::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL};
-use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
-use crate::simulation::replica_reads::REPLICA_READS;
-use crate::simulation::scenario::{Scenario, is_long};
-use crate::simulation::scripts::{
+use kvorum_runtime::planted::{Bug, plant};
+
+use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
+use crate::cold_scripts::COLD_READS;
+use crate::collection_scripts::JOINT_COLLECTIONS;
+use crate::eviction_scripts::EVICTIONS;
+use crate::founder_scripts::LOST_FOUNDER;
+use crate::member_scripts::MEMBER_CRASHES;
+use crate::memory_scripts::DROPPED_KEYS;
+use crate::mixed_scripts::{DEPOSED_READS, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
+use crate::move_scripts::MOVE_CRASHES;
+use crate::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL};
+use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
+use crate::replica_reads::REPLICA_READS;
+use crate::scenario::{Scenario, is_long};
+use crate::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER, PAUSED_READS,
     READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
-use crate::simulation::search_scripts::SEARCHES;
-use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
-use crate::simulation::silent_leader::SILENT_LEADER;
-use crate::simulation::standby_scripts::{STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_TAKE_OVER};
-use crate::simulation::total::{check, print};
-use crate::simulation::world::run;
+use crate::search_scripts::SEARCHES;
+use crate::shortage_scripts::MEMORY_SHORTAGE;
+use crate::silent_leader::SILENT_LEADER;
+use crate::standby_scripts::{STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_TAKE_OVER};
+use crate::total::{check, print};
+use crate::world::run;
 
 const SEEDS_MAX: u64 = 40;
 

@@ -1,8 +1,9 @@
 //! The commands that the clients of the collection scenarios draw. `queue_clients.rs` sends them and judges the
 //! replies.
 
-use crate::random::simulated::Chance;
-use crate::simulation::queues::{KINDS, Kind, Ledger, Place, Queue};
+use kvorum_runtime::random::simulated::Chance;
+
+use crate::queues::{KINDS, Kind, Ledger, Place, Queue};
 
 /// In seconds. A client with timeout 0 waits through faults and moves.
 const TIMEOUTS: [f64; 6] = [0.005, 0.02, 0.05, 0.3, 2.0, 0.0];

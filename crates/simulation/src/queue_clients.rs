@@ -1,16 +1,16 @@
 //! The clients of the collection scenarios. Each makes one call at a time, and enters its outcome in the ledger.
 
 use bytes::BytesMut;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Frame, decode_frame, encode_command};
+use kvorum_server::SimulatedConnection;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use crate::protocol::{Frame, decode_frame, encode_command};
-use crate::server::SimulatedConnection;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::history::Outcome;
-use crate::simulation::queue_calls::{Call, Effect, Role, pick};
-use crate::simulation::queues::{ELEMENT_PREFIX, Kind, Ledger, Place};
-use crate::simulation::world::World;
-use crate::slot::KeySlot;
+use crate::bank::ClientKind;
+use crate::history::Outcome;
+use crate::queue_calls::{Call, Effect, Role, pick};
+use crate::queues::{ELEMENT_PREFIX, Kind, Ledger, Place};
+use crate::world::World;
 
 /// How many clients have each role, and the mean pause between a client's calls.
 const ROLES: [(Role, usize, u64); 4] =

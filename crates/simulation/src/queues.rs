@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::simulation::history::Outcome;
+use crate::history::Outcome;
 
 /// Every element starts with this, and no other string in a reply does.
 pub const ELEMENT_PREFIX: &str = "e:";

@@ -1,9 +1,10 @@
 //! Groups in which nothing is written, so that no entry comes by itself when it is needed.
 
-use crate::cluster::GroupId;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{FIRST, others};
-use crate::simulation::world::{World, run};
+use kvorum_topology::GroupId;
+
+use crate::scenario::Scenario;
+use crate::scripts::{FIRST, others};
+use crate::world::{World, run};
 
 const WAIT_MS_MAX: u64 = 10_000;
 /// Less than the interval at which a quiet group logs its time.

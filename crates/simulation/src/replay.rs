@@ -1,10 +1,10 @@
 //! A seed gives the same run each time, whatever the process has run before. Only so can a failure be looked at again.
 
-use crate::simulation::scenario::{Scenario, is_long};
-use crate::simulation::script_list::SCRIPTS;
-use crate::simulation::total::check;
-use crate::simulation::world::trace_of_beginning;
-use crate::simulation::{bank_scripts, collection_scripts, eviction_scripts, memory_scripts};
+use crate::scenario::{Scenario, is_long};
+use crate::script_list::SCRIPTS;
+use crate::total::check;
+use crate::world::trace_of_beginning;
+use crate::{bank_scripts, collection_scripts, eviction_scripts, memory_scripts};
 
 /// Long enough for the founding and the first faults.
 const BEGINNING_MS: u64 = 4000;

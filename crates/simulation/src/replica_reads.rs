@@ -2,13 +2,14 @@
 //!
 //! Besides the drawn faults and moves, replicas apply their logs late, leaders included.
 
-use crate::config::ReadMode;
-use crate::server::SimulatedConnection;
-use crate::simulation::client::{put, take};
-use crate::simulation::faults;
-use crate::simulation::history::{Call, Outcome};
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::world::{Answer, World};
+use kvorum_config::ReadMode;
+use kvorum_server::SimulatedConnection;
+
+use crate::client::{put, take};
+use crate::faults;
+use crate::history::{Call, Outcome};
+use crate::scenario::{ByLength, Scenario};
+use crate::world::{Answer, World};
 
 pub const REPLICA_READS: Scenario = Scenario { name: "replica-reads", disturb: run, ..Scenario::drawn() };
 pub const UNLEASED_REPLICA_READS: Scenario =

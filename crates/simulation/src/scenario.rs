@@ -1,10 +1,11 @@
 //! What a run is of: the cluster, and what happens to it.
 
-use crate::config::{EvictionPolicy, ReadMode, Storage};
-use crate::raft::Fsync;
-use crate::simulation::bank::ClientKind;
-use crate::simulation::faults;
-use crate::simulation::world::World;
+use kvorum_config::{EvictionPolicy, ReadMode, Storage};
+use kvorum_raft::Fsync;
+
+use crate::bank::ClientKind;
+use crate::faults;
+use crate::world::World;
 
 #[derive(Clone, Copy)]
 pub struct Scenario {

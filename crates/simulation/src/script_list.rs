@@ -1,38 +1,38 @@
 //! The list of all scripted scenarios.
 
-use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
-use crate::simulation::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_OUTCOMES, COLD_READS};
-use crate::simulation::collection_scripts::{
+use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_OUTCOMES, COLD_READS};
+use crate::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
 };
-use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
-use crate::simulation::founder_scripts::LOST_FOUNDER;
-use crate::simulation::growth::GROWTH;
-use crate::simulation::load_scripts::HOT_SLOTS;
-use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
-use crate::simulation::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
-use crate::simulation::mixed_scripts::{
+use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
+use crate::founder_scripts::LOST_FOUNDER;
+use crate::growth::GROWTH;
+use crate::load_scripts::HOT_SLOTS;
+use crate::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
+use crate::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
+use crate::mixed_scripts::{
     DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
 };
-use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
-use crate::simulation::outcome_scripts::{
+use crate::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
+use crate::outcome_scripts::{
     BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
 };
-use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
-use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{
+use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
+use crate::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
+use crate::scenario::Scenario;
+use crate::scripts::{
     CUT_LINK, DEAF_TRANSFERS, DEPARTURES, EVERY_SECOND, FIGURE_EIGHT, FULL_DISKS, LASTING_LEADERS, LONE_LEADER,
     LOSS_OF_ALL, LOST_CANDIDATE, LOST_LEASE, LOST_QUORUM, LOST_SENDER, PAUSED_READS, QUICK_RESTARTS, READ_INDEX,
     SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
-use crate::simulation::search_scripts::SEARCHES;
-use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
-use crate::simulation::silent_leader::SILENT_LEADER;
-use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
-use crate::simulation::spread_scripts::{HOME_BANK, HOME_COLLECTIONS, REFUSED_PARTS, SPLIT_TRANSACTIONS};
-use crate::simulation::standby_scripts::{
+use crate::search_scripts::SEARCHES;
+use crate::shortage_scripts::MEMORY_SHORTAGE;
+use crate::silent_leader::SILENT_LEADER;
+use crate::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::spread_scripts::{HOME_BANK, HOME_COLLECTIONS, REFUSED_PARTS, SPLIT_TRANSACTIONS};
+use crate::standby_scripts::{
     STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
 };

@@ -1,13 +1,14 @@
 //! Scripted sequences of precisely timed faults, which random faults would hardly ever produce. When a step needs the
 //! cluster in a certain state, the script waits for that state.
 
-use crate::clock::simulated;
-use crate::cluster::GroupId;
-use crate::config::ReadMode;
-use crate::raft::Fsync;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::{Later, World};
-use crate::slot::KeySlot;
+use kvorum_config::ReadMode;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::Fsync;
+use kvorum_runtime::clock::simulated;
+use kvorum_topology::GroupId;
+
+use crate::scenario::Scenario;
+use crate::world::{Later, World};
 
 pub const FIRST: GroupId = GroupId(1);
 pub const LEADER_WAIT_MS_MAX: u64 = 20_000;

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_config::EvictionPolicy;
+use kvorum_protocol::slot::KeySlot;
 use parking_lot::Mutex;
 
-use crate::config::EvictionPolicy;
-use crate::simulation::faults;
-use crate::simulation::invariants::Seen;
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::world::World;
-use crate::slot::KeySlot;
+use crate::faults;
+use crate::invariants::Seen;
+use crate::scenario::{ByLength, Scenario};
+use crate::world::World;
 
 pub const SEARCHES: Scenario = Scenario {
     name: "searches",

@@ -3,36 +3,37 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::config::Config;
-use crate::daemon::init_logging;
-use crate::planted::{Bug, plant};
-use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
-use crate::simulation::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_READS};
-use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
-use crate::simulation::founder_scripts::LOST_FOUNDER;
-use crate::simulation::growth::GROWTH;
-use crate::simulation::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS};
-use crate::simulation::mixed_scripts::{
+use kvorum_config::Config;
+use kvorum_config::daemon::init_logging;
+use kvorum_runtime::planted::{Bug, plant};
+
+use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_READS};
+use crate::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
+use crate::founder_scripts::LOST_FOUNDER;
+use crate::growth::GROWTH;
+use crate::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS};
+use crate::mixed_scripts::{
     DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
     UNLEASED_DEPOSED_READS,
 };
-use crate::simulation::outcome_scripts::{
+use crate::outcome_scripts::{
     BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
 };
-use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
-use crate::simulation::scenario::{ByLength, DRAWN, Scenario};
-use crate::simulation::script_list::SCRIPTS;
-use crate::simulation::search_scripts::SEARCHES;
-use crate::simulation::shortage_scripts::MEMORY_SHORTAGE;
-use crate::simulation::silent_leader::SILENT_LEADER;
-use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
-use crate::simulation::spread_scripts::{HOME_BANK, REFUSED_PARTS, SPLIT_TRANSACTIONS};
-use crate::simulation::standby_scripts::{
+use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
+use crate::scenario::{ByLength, DRAWN, Scenario};
+use crate::script_list::SCRIPTS;
+use crate::search_scripts::SEARCHES;
+use crate::shortage_scripts::MEMORY_SHORTAGE;
+use crate::silent_leader::SILENT_LEADER;
+use crate::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
+use crate::spread_scripts::{HOME_BANK, REFUSED_PARTS, SPLIT_TRANSACTIONS};
+use crate::standby_scripts::{
     STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
 };
-use crate::simulation::total::{check, print};
-use crate::simulation::world::run;
+use crate::total::{check, print};
+use crate::world::run;
 
 /// Ten seeds cover every kind of `Scenario::of_seed`.
 const FIXED_SEEDS: ByLength = ByLength { short: 1, long: 10 };
@@ -75,7 +76,7 @@ fn no_seed_breaks_an_invariant() {
     (first.parse().unwrap()..=last.parse().unwrap()).for_each(|seed| run_seed(seed, &script));
     let until = Instant::now() + Duration::from_secs(number("KVORUM_SIMULATION_SECONDS").unwrap_or(0));
     while Instant::now() < until {
-        run_seed(crate::random::draw_u64() >> 16, "");
+        run_seed(kvorum_runtime::random::draw_u64() >> 16, "");
     }
     print();
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::GroupId;
-use crate::group::Group;
-use crate::ledger::{Grant, Ledger, Part};
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
+use kvorum_group::Group;
+use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_topology::GroupId;
+
+use crate::scenario::Scenario;
+use crate::world::World;
 
 pub const MEMORY_SHORTAGE: Scenario = Scenario {
     name: "memory-shortage",
@@ -45,7 +46,7 @@ fn apply_beside_promises(world: &mut World) -> Result<(), String> {
             let mut promise = Grant::new(&ledger, Part::Clients);
             assert!(promise.try_resize(ledger.balance().free_bytes.unsigned_abs()));
             while group.applied_index() < index {
-                tokio::time::sleep(crate::ledger::POLL_INTERVAL).await;
+                tokio::time::sleep(kvorum_runtime::ledger::POLL_INTERVAL).await;
             }
         }
     });

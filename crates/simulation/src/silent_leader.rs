@@ -5,12 +5,12 @@
 
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::simulation::bank_clients::answers_of;
-use crate::simulation::bank_scripts::{ELECTION_MS, hand_over};
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
-use crate::simulation::world::World;
+use crate::bank_clients::answers_of;
+use crate::bank_scripts::{ELECTION_MS, hand_over};
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::scenario::Scenario;
+use crate::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
+use crate::world::World;
 
 /// One origin becomes the leader, one stays a follower, and one has no replica.
 pub const SILENT_LEADER: Scenario =

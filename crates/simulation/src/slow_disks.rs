@@ -1,9 +1,10 @@
 //! Scripts in which disks stand still for seconds. Reads go on, and the lease stays safe through cuts and restarts.
 
-use crate::config::ReadMode;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::{await_leader, others};
-use crate::simulation::world::{Later, World};
+use kvorum_config::ReadMode;
+
+use crate::scenario::Scenario;
+use crate::scripts::{await_leader, others};
+use crate::world::{Later, World};
 
 /// Long timeouts leave a restarted follower the time to help elect another leader within the lease.
 pub const SLOW_DISKS: Scenario =

@@ -5,11 +5,11 @@
 
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::simulation::bank::Answer;
-use crate::simulation::bank_clients::answers_of;
-use crate::simulation::history::{Call, History, Outcome};
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::world::World;
+use crate::bank::Answer;
+use crate::bank_clients::answers_of;
+use crate::history::{Call, History, Outcome};
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::world::World;
 
 pub const PREFIX: &str = "cache:";
 const LIST_SUFFIX: &str = "list";

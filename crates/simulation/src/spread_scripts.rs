@@ -1,13 +1,14 @@
 //! Scripts for `--spread`: plain clients and three groups.
 
-use crate::cluster::GroupId;
-use crate::raft::set_interleaving;
-use crate::simulation::scenario::{ByLength, Scenario};
-use crate::simulation::scripts::FIRST;
-use crate::simulation::split_clients::{PREFIX, SplitLoad, draw_key};
-use crate::simulation::world::{Later, World};
-use crate::simulation::{bank_scripts, collection_scripts};
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::set_interleaving;
+use kvorum_topology::GroupId;
+
+use crate::scenario::{ByLength, Scenario};
+use crate::scripts::FIRST;
+use crate::split_clients::{PREFIX, SplitLoad, draw_key};
+use crate::world::{Later, World};
+use crate::{bank_scripts, collection_scripts};
 
 /// The bank runs on home keys without hash tags, under drawn faults, while an operator keeps moving the home slot.
 pub const HOME_BANK: Scenario = Scenario { name: "home-bank", disturb: home_bank, ..SPREAD };

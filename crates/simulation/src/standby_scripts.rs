@@ -1,14 +1,15 @@
 //! Scripts of a source and its standby (`pair/`). The usual clients stay idle, because they know only one cluster.
 
-use crate::cluster::{GroupId, Role};
-use crate::config::EvictionPolicy;
-use crate::group::Held;
-use crate::simulation::move_scripts::crash;
-use crate::simulation::pair::{Order, Pair};
-use crate::simulation::scenario::{ByLength, Scenario, is_long};
-use crate::simulation::scripts::FIRST;
-use crate::simulation::world::{Later, World};
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_config::EvictionPolicy;
+use kvorum_group::Held;
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_topology::{GroupId, Role};
+
+use crate::move_scripts::crash;
+use crate::pair::{Order, Pair};
+use crate::scenario::{ByLength, Scenario, is_long};
+use crate::scripts::FIRST;
+use crate::world::{Later, World};
 
 /// Two groups follow a cache with three, through moves, faults on both sides, and a flush during a move.
 pub const STANDBY_FAULTS: Scenario =

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::simulation::scenario::{DRAWN, Scenario, is_long};
-use crate::simulation::world::{Report, run};
+use crate::scenario::{DRAWN, Scenario, is_long};
+use crate::world::{Report, run};
 
 static REPORTS: Mutex<Vec<Report>> = Mutex::new(Vec::new());
 

@@ -1,13 +1,14 @@
 //! Commands over all keys of one node, at any moment of a slot's way from one of its groups to the other.
 
-use crate::cluster::GroupId;
-use crate::config::ReadMode;
-use crate::group::Held;
-use crate::simulation::client::take;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::scripts::PARK_MS_MAX;
-use crate::simulation::world::{Answer, World, run};
-use crate::slot::{KeySlot, Slot};
+use kvorum_config::ReadMode;
+use kvorum_group::Held;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_topology::GroupId;
+
+use crate::client::take;
+use crate::scenario::Scenario;
+use crate::scripts::PARK_MS_MAX;
+use crate::world::{Answer, World, run};
 
 const ROUNDS: u64 = 20;
 /// About what a move takes.

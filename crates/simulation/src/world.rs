@@ -10,21 +10,21 @@ use std::collections::BTreeMap;
 use std::panic::{UnwindSafe, catch_unwind};
 use std::sync::Once;
 
-use crate::collections::SortedMap;
-use crate::keyspace::draw_anew;
-use crate::raft::Fsync;
-use crate::random::simulated::{Chance, seed};
-use crate::simulation::client::Clients;
-use crate::simulation::forming::ROUND_MS;
-use crate::simulation::history::Outcome;
-use crate::simulation::invariants::{Acknowledged, Invariants, Seen};
-use crate::simulation::late::OldMoves;
-use crate::simulation::network::Network;
-use crate::simulation::node::{Machine, REMOVED};
-use crate::simulation::scenario::Scenario;
-use crate::slot::{Slot, Spread};
-
 pub use deeds::Answer;
+use kvorum_keyspace::draw_anew;
+use kvorum_protocol::slot::{Slot, Spread};
+use kvorum_raft::Fsync;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::random::simulated::{Chance, seed};
+
+use crate::client::Clients;
+use crate::forming::ROUND_MS;
+use crate::history::Outcome;
+use crate::invariants::{Acknowledged, Invariants, Seen};
+use crate::late::OldMoves;
+use crate::network::Network;
+use crate::node::{Machine, REMOVED};
+use crate::scenario::Scenario;
 
 const CLIENTS: usize = 8;
 /// Within this a cluster without faults serves.
@@ -122,16 +122,16 @@ fn with_world<T>(
     PANICKED.set(None);
     seed(Some(number));
     draw_anew();
+    Spread::isolate_thread();
     // A node that cannot start panics here, and not in a task.
     let lived = catch_unwind(|| live(World::new(number, scenario)));
     let outcome = lived.unwrap_or_else(|_| Err(PANICKED.take().unwrap_or_default()));
     // A script that has failed leaves its switches on.
-    crate::clock::simulated::pause_behind_leases(0);
-    crate::raft::set_interleaving(false);
-    crate::group::set_probe(None);
-    Spread::default().put_into_force().expect("a test may change its prefixes");
+    kvorum_runtime::clock::simulated::pause_behind_leases(0);
+    kvorum_raft::set_interleaving(false);
+    kvorum_group::set_probe(None);
     seed(None);
-    crate::clock::simulated::set(None);
+    kvorum_runtime::clock::simulated::set(None);
     outcome.map_err(|error| format!("seed {number}: {error}"))
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId, Topology, TopologyError};
-use crate::collections::{CollectTree, SortedMap};
-use crate::planted::{self, Bug};
-use crate::slot::{SLOT_COUNT, Slot};
 
 /// A group is small if it has less than this percentage of an equal share of the slots. Small groups are dissolved
 /// first.

@@ -1,10 +1,11 @@
 //! Tests of replica moves, absent nodes and draining nodes, and of the events that they record.
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::fixture::{info, node, topology};
 use super::{
     Epoch, GroupId, MetaError, MetaOp, MetaOutcome, MetaRole, NodeId, ReplicaId, Topology, WantedSettings, apply_meta,
 };
-use crate::clock::Timestamp;
 
 const FIRST: GroupId = GroupId(1);
 

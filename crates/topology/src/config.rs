@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
-use crate::cluster::group_count::GroupPolicy;
-use crate::cluster::losses::Losses;
-use crate::cluster::proxies::Proxies;
-use crate::collections::CollectTree;
+use crate::group_count::GroupPolicy;
+use crate::losses::Losses;
+use crate::proxies::Proxies;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
@@ -198,7 +198,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{FIRST_LEVEL, MetaOp, fixture_topology};
+    use crate::{FIRST_LEVEL, MetaOp, fixture_topology};
 
     fn at_level(level: u16) -> Topology {
         Topology { level, ..fixture_topology(3, 3, 3) }

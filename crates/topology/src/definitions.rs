@@ -20,11 +20,13 @@ pub struct Definitions {
 
 impl Topology {
     /// From 1.
-    pub(crate) fn definitions_version(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn definitions_version(&self) -> u64 {
         1 + self.libraries.version() + self.indexes.version() + self.users.version()
     }
 
-    pub(crate) fn definitions(&self) -> Definitions {
+    #[doc(hidden)]
+    pub fn definitions(&self) -> Definitions {
         let (libraries, indexes, users) = ((*self.libraries).clone(), (*self.indexes).clone(), (*self.users).clone());
         Definitions { version: self.definitions_version(), libraries, indexes, users }
     }

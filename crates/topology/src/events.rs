@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
-use crate::clock::Timestamp;
-use crate::cluster::move_jobs::{DISSOLVED, JobStep};
-use crate::collections::CollectTree;
+use crate::move_jobs::{DISSOLVED, JobStep};
 
 const ON_REQUEST: &str = "an operator asked for it";
 /// The most events kept in the topology, which is copied and written to disk at every change.
@@ -276,7 +276,7 @@ mod tests {
     fn older_events_are_archived_within_a_bound_and_reasons_are_short_lines() {
         let why = bounded(&"a\nü".repeat(200));
         assert!(why.len() <= REASON_BYTES_MAX && !why.contains('\n'));
-        let (mut topology, mut archive) = (crate::cluster::fixture_topology(3, 3, 3), VecDeque::new());
+        let (mut topology, mut archive) = (crate::fixture_topology(3, 3, 3), VecDeque::new());
         let count = (RECENT_COUNT_MAX + ARCHIVED_COUNT_MAX + 44) as u64;
         for epoch in (0..count).map(Epoch) {
             topology.events.push_back(Event { at: Timestamp(0), epoch, what: String::new(), why: String::new() });

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use super::{Address, ClusterId, Founder, FoundingPlan, Intent, NodeId, NodeInfo, PlanSeed, Topology, WantedSettings};
 
 /// Node ids count from 1.
-pub(crate) fn node(number: u8) -> NodeId {
+pub fn node(number: u8) -> NodeId {
     NodeId([number; 20])
 }
 
 /// Node n is at 127.0.0.1:7000+n.
-pub(crate) fn info(number: u8) -> NodeInfo {
+pub fn info(number: u8) -> NodeInfo {
     let port = 7000 + u16::from(number);
     NodeInfo { host: "127.0.0.1".to_owned(), port, peer_port: port + 10_000, http_port: 0 }
 }
@@ -31,24 +31,24 @@ pub(super) fn members(nodes: usize) -> BTreeMap<Address, Founder> {
     (1..=nodes as u8).map(founder).collect()
 }
 
-pub(crate) fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
+pub fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
     FoundingPlan::new(1, node(1), intent(nodes, groups, replicas), &members(nodes), seed(1)).unwrap()
 }
 
-pub(crate) fn topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
+pub fn topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
     plan(nodes, groups, replicas).topology().clone()
 }
 
 /// With `--storage memory`.
-pub(crate) fn memory_topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
+pub fn memory_topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
     let mut topology = topology(nodes, groups, replicas);
-    topology.settings.hash_check = super::Settings::hash_check_for(crate::config::Storage::Memory);
+    topology.settings.hash_check = super::Settings::hash_check_for(kvorum_config::Storage::Memory);
     topology
 }
 
 /// With `--spread cache:`, and one group for each node.
-pub(crate) fn spread_plan(nodes: usize) -> FoundingPlan {
+pub fn spread_plan(nodes: usize) -> FoundingPlan {
     let mut plan = plan(nodes, 0, 3);
-    plan.set_spread(&crate::slot::Spread::new(&["cache:".to_owned()]), None);
+    plan.set_spread(&kvorum_protocol::slot::Spread::new(&["cache:".to_owned()]), None);
     plan
 }

@@ -7,18 +7,18 @@
 use std::fmt;
 use std::sync::Arc;
 
+use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
 use serde::{Deserialize, Serialize};
 
 use super::{Address, MetaError, MetaOutcome, Topology};
-use crate::slot::{KeySlot, KeySlotRanges};
 
-pub(crate) const STREAMS_LEVEL: u16 = 5;
+pub const STREAMS_LEVEL: u16 = 5;
 /// Each stream takes two threads on the node that holds its link.
-pub(crate) const STREAM_COUNT_MAX: usize = 128;
+pub const STREAM_COUNT_MAX: usize = 128;
 
 /// The server that is followed, and how to log in to it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FollowSource {
+pub struct FollowSource {
     pub host: String,
     pub port: u16,
     /// Empty for the default user.
@@ -30,20 +30,26 @@ pub(crate) struct FollowSource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
     /// § A record replaces only its predecessor.
-    pub(crate) version: u64,
+    #[doc(hidden)]
+    pub version: u64,
     /// Rises whenever following begins or ends.
-    pub(crate) generation: u64,
-    pub(crate) source: Option<FollowSource>,
-    pub(crate) is_cluster: bool,
+    #[doc(hidden)]
+    pub generation: u64,
+    #[doc(hidden)]
+    pub source: Option<FollowSource>,
+    #[doc(hidden)]
+    pub is_cluster: bool,
     /// In the order of their first key slots. Empty until a Redis Cluster has been surveyed.
-    pub(crate) streams: Vec<Stream>,
+    #[doc(hidden)]
+    pub streams: Vec<Stream>,
     /// The ids and addresses of a Redis Cluster's nodes.
-    pub(crate) nodes: Vec<(String, Address)>,
+    #[doc(hidden)]
+    pub nodes: Vec<(String, Address)>,
     last_stream: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stream {
+pub struct Stream {
     /// From 1.
     pub id: u64,
     pub key_slots: KeySlotRanges,
@@ -53,7 +59,7 @@ pub(crate) struct Stream {
 
 /// Why a stream has no link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Halt {
+pub enum Halt {
     /// The source moves slots to or from the shard, which is copied again afterwards.
     Void,
     /// Only another REPLICAOF starts it again.
@@ -62,14 +68,16 @@ pub(crate) enum Halt {
 
 impl Followed {
     /// The successor of this record.
-    pub(crate) fn with(&self, change: &dyn Fn(&mut Self)) -> Self {
+    #[doc(hidden)]
+    pub fn with(&self, change: &dyn Fn(&mut Self)) -> Self {
         let mut next = self.clone();
         change(&mut next);
         Self { version: self.version + 1, ..next }
     }
 
     /// Begins to follow, or changes the address or the login. Stopped streams start again.
-    pub(crate) fn start(&mut self, source: &FollowSource, is_cluster: bool) {
+    #[doc(hidden)]
+    pub fn start(&mut self, source: &FollowSource, is_cluster: bool) {
         self.generation += u64::from(self.source.replace(source.clone()).is_none());
         self.is_cluster = is_cluster;
         self.streams.iter_mut().filter_map(|stream| stream.halt.as_mut()).for_each(|halt| *halt = Halt::Void);
@@ -78,13 +86,15 @@ impl Followed {
         }
     }
 
-    pub(crate) fn end(&mut self) {
+    #[doc(hidden)]
+    pub fn end(&mut self) {
         self.generation += u64::from(self.source.take().is_some());
         (self.streams, self.nodes) = Default::default();
     }
 
     /// Takes each shard's key slots and primary. A stream goes on if it is not void and has the same key slots.
-    pub(crate) fn set_shards(&mut self, shards: Vec<(KeySlotRanges, Address)>) {
+    #[doc(hidden)]
+    pub fn set_shards(&mut self, shards: Vec<(KeySlotRanges, Address)>) {
         let before = std::mem::take(&mut self.streams);
         for (key_slots, primary) in shards {
             let known = before.iter().find(|stream| stream.key_slots == key_slots && !stream.is_void());
@@ -94,14 +104,16 @@ impl Followed {
         }
     }
 
-    pub(crate) fn halt(&mut self, id: u64, halt: &Halt) {
+    #[doc(hidden)]
+    pub fn halt(&mut self, id: u64, halt: &Halt) {
         if let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == id) {
             stream.halt.get_or_insert_with(|| halt.clone());
         }
     }
 
     /// Whether the stream is void or replaced. False for a stream that is newer than this record.
-    pub(crate) fn has_voided(&self, id: u64) -> bool {
+    #[doc(hidden)]
+    pub fn has_voided(&self, id: u64) -> bool {
         id <= self.last_stream && self.streams.iter().all(|stream| stream.id != id || stream.is_void())
     }
 }
@@ -113,16 +125,19 @@ impl Stream {
 }
 
 impl Topology {
-    pub(crate) fn followed(&self) -> &Followed {
+    #[doc(hidden)]
+    pub fn followed(&self) -> &Followed {
         &self.followed
     }
 
-    pub(crate) fn follows_streams(&self) -> bool {
+    #[doc(hidden)]
+    pub fn follows_streams(&self) -> bool {
         self.followed.source.is_some()
     }
 
     /// Whether slots are moving, or the number of groups is about to change.
-    pub(crate) fn is_reshaping(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_reshaping(&self) -> bool {
         !self.moves.is_empty() || self.target_group_count() != self.groups.len()
     }
 

@@ -24,9 +24,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
-
-use crate::planted::{self, Bug};
 
 use super::{Address, ClusterId, Founder, FoundingPlan, Intent, NodeId, NodeInfo, PlanError, PlanSeed};
 

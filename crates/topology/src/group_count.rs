@@ -10,13 +10,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
 
+use kvorum_protocol::slot::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
-use crate::slot::SLOT_COUNT;
 
 /// From this feature level on, a cluster with one group allows compaction rules across key slots.
-pub(crate) const RULES_ACROSS_SLOTS_LEVEL: u16 = 5;
+pub const RULES_ACROSS_SLOTS_LEVEL: u16 = 5;
 /// How many of the latest changes are remembered to detect duplicates.
 const REQUESTS_KEPT: usize = 32;
 
@@ -168,7 +168,7 @@ impl Topology {
 mod tests {
     use super::GroupCount::{Auto, Fixed};
     use super::*;
-    use crate::cluster::{FIRST_LEVEL, MetaOp, fixture_info, fixture_node, fixture_topology};
+    use crate::{FIRST_LEVEL, MetaOp, fixture_info, fixture_node, fixture_topology};
 
     /// `groups` of 0 is the automatic count.
     fn founded(nodes: usize, groups: u32) -> Topology {

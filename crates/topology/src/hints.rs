@@ -8,14 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use kvorum_runtime::clock::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
 
 use super::{Epoch, GroupId, NodeId, ReplicaId, Topology};
 
 /// The most entries that a peer's hints may have: at most one data group per slot, plus the meta group.
-const HINT_COUNT_MAX: usize = crate::slot::SLOT_COUNT + 1;
+const HINT_COUNT_MAX: usize = kvorum_protocol::slot::SLOT_COUNT + 1;
 
 /// Orders the leaderships of one group. The replica id is compared too: with openraft's advanced leader ids, two
 /// replicas may lead one after the other in the same term, and the greater id leads later.
@@ -80,7 +79,7 @@ pub struct News {
 
 /// What follows the [`News`] on the wire. An older release reads as much of it as it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub(crate) struct Postscript {
+pub struct Postscript {
     /// The epoch of the sender's topology, which tells a proxy to copy it. It is 0 if none was sent.
     pub epoch: Epoch,
     /// Where the sender is connected to the servers that are registered by name.
@@ -168,11 +167,13 @@ impl News {
         Self::decode_with_postscript(bytes).map(|(news, _)| news)
     }
 
-    pub(crate) fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
         postcard::to_extend(postscript, self.encode()).expect("numbers encode")
     }
 
-    pub(crate) fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
+    #[doc(hidden)]
+    pub fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
         let (news, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
         let (epoch, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
         let postscript = Postscript { epoch, ips: postcard::from_bytes(rest).unwrap_or_default() };
@@ -281,10 +282,10 @@ mod tests {
 
     #[test]
     fn hints_of_dissolved_groups_are_forgotten_and_those_of_groups_to_come_are_kept() {
-        let mut topology = crate::cluster::fixture_topology(3, 0, 3);
+        let mut topology = crate::fixture_topology(3, 0, 3);
         let (epoch, homes) = (topology.epoch(), topology.nodes().keys().copied().collect());
-        topology.apply(&crate::cluster::MetaOp::MakeGroup { epoch, homes, why: String::new() }).unwrap();
-        let op = crate::cluster::MetaOp::Dissolve { epoch: topology.epoch(), group: GroupId(4), why: String::new() };
+        topology.apply(&crate::MetaOp::MakeGroup { epoch, homes, why: String::new() }).unwrap();
+        let op = crate::MetaOp::Dissolve { epoch: topology.epoch(), group: GroupId(4), why: String::new() };
         topology.apply(&op).unwrap();
         let mut hints = Hints::default();
         let hint = LeaderHint { term: 1, replica: ReplicaId(1), node: NodeId([1; 20]) };

@@ -1,8 +1,8 @@
 //! Ids of nodes, groups, replicas and epochs. All are newtypes: none can be passed for another.
 
-use crate::random;
 use std::fmt;
 
+use kvorum_runtime::random;
 use serde::{Deserialize, Serialize};
 
 /// A node's incarnation: 160 random bits drawn when its data directory was created. It is printed as 40 hex digits, the
@@ -43,13 +43,15 @@ const PROXY_PREFIX: [u8; 9] = *b"\0\0\0\0\0\0\0\0P";
 
 impl NodeId {
     /// A proxy draws a new id at each start.
-    pub(crate) fn random_proxy() -> Self {
+    #[doc(hidden)]
+    pub fn random_proxy() -> Self {
         let mut id = Self::random();
         id.0[..PROXY_PREFIX.len()].copy_from_slice(&PROXY_PREFIX);
         id
     }
 
-    pub(crate) fn is_proxy(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_proxy(self) -> bool {
         self.0.starts_with(&PROXY_PREFIX)
     }
 

@@ -14,19 +14,19 @@ use serde::{Deserialize, Serialize};
 use super::{MetaError, MetaOutcome, Topology};
 
 /// The feature level of search indexes.
-pub(crate) const SEARCH_LEVEL: u16 = 4;
+pub const SEARCH_LEVEL: u16 = 4;
 /// The limit on all definitions and aliases together. They are part of the meta group's snapshot and of the node file.
 /// § All replicas must agree on these three limits.
-pub(crate) const INDEXES_BYTES_MAX: usize = 1 << 20;
-pub(crate) const INDEX_COUNT_MAX: usize = 1024;
-pub(crate) const ALIAS_COUNT_MAX: usize = 1024;
+pub const INDEXES_BYTES_MAX: usize = 1 << 20;
+pub const INDEX_COUNT_MAX: usize = 1024;
+pub const ALIAS_COUNT_MAX: usize = 1024;
 /// The overhead counted for each word. It exceeds the encoded size of the word's length.
 const WORD_BYTES: usize = 4;
 /// How many of the latest changes are remembered with their results.
 const RECEIPTS_KEPT: usize = 256;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredIndexes {
+pub struct StoredIndexes {
     /// Rises whenever an index or an alias changes.
     version: u64,
     /// § Ids are never reused, so an id stands for one definition on every node and at all times.
@@ -39,7 +39,7 @@ pub(crate) struct StoredIndexes {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredIndex {
+pub struct StoredIndex {
     pub id: u64,
     /// The arguments of FT.CREATE. The first is the name.
     pub words: Vec<Bytes>,
@@ -49,14 +49,16 @@ pub(crate) struct StoredIndex {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexChange {
     /// A random id. § A change that is logged twice counts only the first time, even if it was refused then.
-    pub(crate) request: u64,
-    pub(crate) edit: IndexEdit,
+    #[doc(hidden)]
+    pub request: u64,
+    #[doc(hidden)]
+    pub edit: IndexEdit,
 }
 
 /// Applied as a whole or not at all. An edit names its index by id, so it is refused if the definition that its sender
 /// has checked is gone. New variants go to the end: postcard numbers them in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum IndexEdit {
+pub enum IndexEdit {
     Create {
         words: Vec<Bytes>,
     },
@@ -86,7 +88,7 @@ pub(crate) enum IndexEdit {
 
 /// Why a change was not made. New variants go to the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum IndexRefusal {
+pub enum IndexRefusal {
     IndexExists,
     AliasExists,
     /// The index or the alias was dropped or changed after the sender had looked it up.
@@ -236,7 +238,8 @@ impl StoredIndexes {
 }
 
 impl Topology {
-    pub(crate) fn indexes(&self) -> &Arc<StoredIndexes> {
+    #[doc(hidden)]
+    pub fn indexes(&self) -> &Arc<StoredIndexes> {
         &self.indexes
     }
 

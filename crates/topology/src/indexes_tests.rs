@@ -3,7 +3,7 @@
 use super::IndexEdit::{AddAlias, Alter, Create, DeleteAlias, DropAll, UpdateAlias};
 use super::IndexRefusal::{AliasExists, IndexExists, Outdated, TooLarge, TooManyIndexes};
 use super::*;
-use crate::cluster::{MetaOp, fixture_topology};
+use crate::{MetaOp, fixture_topology};
 
 fn at_level(level: u16) -> Topology {
     Topology { level, ..fixture_topology(3, 3, 3) }

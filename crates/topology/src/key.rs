@@ -98,7 +98,7 @@ impl fmt::Debug for ClusterKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{MetaOp, fixture_topology};
+    use crate::{MetaOp, fixture_topology};
 
     #[test]
     fn an_upgraded_cluster_keeps_the_first_offer_and_requires_it_of_the_members_that_were_asked() {

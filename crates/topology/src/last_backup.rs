@@ -1,14 +1,16 @@
 //! When a backup was last verified and stored. The meta group holds the time, so every node reports it, also after a
 //! restart or the loss of the node that sent the backup.
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::{MetaOutcome, Topology};
-use crate::clock::Timestamp;
 
 /// The feature level from which the time is recorded.
-pub(crate) const LAST_BACKUP_LEVEL: u16 = 3;
+pub const LAST_BACKUP_LEVEL: u16 = 3;
 
 impl Topology {
-    pub(crate) fn last_backup(&self) -> Option<Timestamp> {
+    #[doc(hidden)]
+    pub fn last_backup(&self) -> Option<Timestamp> {
         self.last_backup
     }
 

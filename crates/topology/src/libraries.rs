@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
-use crate::collections::CollectTree;
 
 /// The limit on the size of all libraries together, as [`StoredLibrary::bytes`] counts it. The libraries are part of
 /// the meta group's snapshot, of the answer to a joining node, and of the node file, which is rewritten with most
@@ -256,7 +256,7 @@ mod tests {
     use super::LibraryEdit::{Add, Delete, Replace, Reset};
     use super::LibraryRefusal::{FunctionExists, LibraryExists, NotFound, TooLarge, TooMany};
     use super::*;
-    use crate::cluster::{FIRST_LEVEL, MetaOp, fixture_node, fixture_topology};
+    use crate::{FIRST_LEVEL, MetaOp, fixture_node, fixture_topology};
 
     fn at_level(level: u16) -> Topology {
         Topology { level, ..fixture_topology(3, 3, 3) }

@@ -14,13 +14,13 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_config::Storage;
 use serde::{Deserialize, Serialize};
 
 use super::{Absence, GroupId, MetaError, MetaOutcome, MoveEnd, MoveId, MoveState, NodeId, ReplicaId, Topology};
-use crate::config::Storage;
 
 /// The feature level from which groups on disk can be reset.
-pub(crate) const DISK_RESET_LEVEL: u16 = 3;
+pub const DISK_RESET_LEVEL: u16 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Losses {

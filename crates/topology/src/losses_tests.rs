@@ -1,9 +1,10 @@
 //! Tests of the meta ops for lost replicas and groups.
 
+use kvorum_protocol::slot::Slot;
+
 use super::*;
-use crate::cluster::fixture::{memory_topology, node, topology};
-use crate::cluster::{MetaOp, Move};
-use crate::slot::Slot;
+use crate::fixture::{memory_topology, node, topology};
+use crate::{MetaOp, Move};
 
 const FIRST: GroupId = GroupId(1);
 const SECOND: GroupId = GroupId(2);

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_runtime::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -12,13 +14,11 @@ use super::{
     IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, RULES_ACROSS_SLOTS_LEVEL, ReplicaId,
     SEARCH_LEVEL, STREAMS_LEVEL, SettingsMismatch, UserChange, WantedSettings, ZONE_LEVEL,
 };
-use crate::clock::Timestamp;
-use crate::cluster::config::CONFIG_BYTES_MAX;
-use crate::cluster::last_backup::LAST_BACKUP_LEVEL;
-use crate::cluster::orders::ORDER_LEVEL;
-use crate::cluster::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
-use crate::cluster::topology::NODE_COUNT_MAX;
-use crate::slot::{SLOT_COUNT, Slot};
+use crate::config::CONFIG_BYTES_MAX;
+use crate::last_backup::LAST_BACKUP_LEVEL;
+use crate::orders::ORDER_LEVEL;
+use crate::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
+use crate::topology::NODE_COUNT_MAX;
 
 /// One entry of the meta group. New variants go to the end: postcard numbers them in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

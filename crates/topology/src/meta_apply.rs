@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
+
 use super::{
     Absence, Epoch, GroupId, GroupInfo, MetaError, MetaOp, MetaOutcome, NodeId, NodeInfo, ReplicaId, Topology,
     WantedSettings, move_jobs,
 };
-use crate::clock::Timestamp;
-use crate::cluster::topology::NODE_COUNT_MAX;
-use crate::planted::{self, Bug};
+use crate::topology::NODE_COUNT_MAX;
 
 /// Applies one entry to the meta group's state, which has no topology before the first entry, and records the entry's
 /// event. `at` is the entry's time.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_runtime::clock::Timestamp;
 use proptest::prelude::*;
 
 use super::fixture::{info, node, plan, topology};
@@ -9,7 +10,6 @@ use super::{
     GroupId, MetaError, MetaOp, MetaOutcome, MetaRole, NodeId, NodeInfo, ReplicaId, Topology, TopologyError,
     WantedSettings, apply_meta, changes_tests,
 };
-use crate::clock::Timestamp;
 
 const AT: Timestamp = Timestamp(5);
 

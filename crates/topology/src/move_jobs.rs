@@ -16,7 +16,7 @@ use super::{Event, GroupId};
 /// job of their own.
 pub const SLOTS_NAMED: &str = "an operator named slot(s) ";
 /// The last word of the event that ends a group, and of the reasons for moves that empty one.
-pub(crate) const DISSOLVED: &str = "dissolved";
+pub const DISSOLVED: &str = "dissolved";
 /// Batches of moves that follow each other within this time belong to the same job.
 const JOB_PAUSE_MS_MAX: i64 = 10_000;
 
@@ -169,9 +169,10 @@ fn purpose(why: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::cluster::Epoch;
+    use crate::Epoch;
 
     const END: &str = " slots, and no more are on the way to it";
 

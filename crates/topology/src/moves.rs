@@ -12,10 +12,10 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use serde::{Deserialize, Serialize};
 
 use super::{DiskSpace, GroupId, MetaError, MetaOutcome, MoveId, Topology, TopologyError};
-use crate::slot::{SLOT_COUNT, Slot};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {

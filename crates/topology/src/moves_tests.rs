@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::clock::Timestamp;
+
 use super::fixture::topology;
 use super::{
     DiskSpace, GroupId, MOVE_TRIES_MAX, MetaError, MetaOp, MetaOutcome, MoveEnd, MoveId, MoveState, Topology,
     apply_meta,
 };
-use crate::clock::Timestamp;
-use crate::slot::Slot;
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);

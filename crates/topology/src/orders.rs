@@ -24,7 +24,8 @@ pub enum Order {
 
 impl Order {
     /// The op to log in a cluster of this feature level. `request` is random.
-    pub(crate) fn op_at(self, level: u16, request: u64) -> MetaOp {
+    #[doc(hidden)]
+    pub fn op_at(self, level: u16, request: u64) -> MetaOp {
         if level >= ORDER_LEVEL { MetaOp::Order { request, order: self } } else { self.bare_op() }
     }
 
@@ -56,10 +57,11 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::slot::Slot;
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::cluster::{GroupId, apply_meta, fixture_node, fixture_topology};
-    use crate::slot::Slot;
+    use crate::{GroupId, apply_meta, fixture_node, fixture_topology};
 
     #[test]
     fn an_order_that_is_logged_again_does_not_undo_a_later_one() {

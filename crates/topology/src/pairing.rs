@@ -20,24 +20,32 @@ use super::ids::ClusterId;
 use super::meta::{MetaError, MetaOutcome};
 use super::topology::{Address, Topology};
 
-pub(crate) const STANDBY_LEVEL: u16 = 5;
+pub const STANDBY_LEVEL: u16 = 5;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pairing {
     /// § A record replaces only its predecessor. 0 until the cluster has a standby or is one.
-    pub(crate) version: u64,
+    #[doc(hidden)]
+    pub version: u64,
     /// Rises with each new role, which every group then logs for itself.
-    pub(crate) generation: u64,
-    pub(crate) role: Role,
+    #[doc(hidden)]
+    pub generation: u64,
+    #[doc(hidden)]
+    pub role: Role,
     /// Rises with each promotion.
-    pub(crate) era: u64,
+    #[doc(hidden)]
+    pub era: u64,
     pub(crate) reset_count: u64,
-    pub(crate) has_standby: bool,
+    #[doc(hidden)]
+    pub has_standby: bool,
     /// The data is exactly as it was sealed, so that it can be followed without a copy.
-    pub(crate) is_as_sealed: bool,
-    pub(crate) errand: Option<Errand>,
+    #[doc(hidden)]
+    pub is_as_sealed: bool,
+    #[doc(hidden)]
+    pub errand: Option<Errand>,
     /// The version of the source's definitions that this standby has.
-    pub(crate) definitions_version: u64,
+    #[doc(hidden)]
+    pub definitions_version: u64,
     pub(super) users_version: u64,
     /// The users that go when the source lacks them. `None` stands for all, as on a former source.
     pub(super) copied_users: Option<Vec<Vec<u8>>>,
@@ -46,7 +54,7 @@ pub struct Pairing {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Role {
+pub enum Role {
     #[default]
     Primary,
     Sealed(Promotion),
@@ -55,28 +63,28 @@ pub(crate) enum Role {
 
 /// One attempt at a planned promotion. Later attempts of a standby have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Promotion {
+pub struct Promotion {
     pub of: ClusterId,
     pub number: u64,
 }
 
 /// The other cluster of a pair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counterpart {
+pub struct Counterpart {
     pub login: Login,
     pub lineage: Lineage,
 }
 
 /// Names the history that a cluster's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lineage {
+pub struct Lineage {
     pub cluster: ClusterId,
     pub era: u64,
     pub reset_count: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Login {
+pub struct Login {
     /// Client addresses, which are tried in turn. Never empty.
     pub addresses: Vec<Address>,
     pub user: Option<String>,
@@ -86,14 +94,14 @@ pub(crate) struct Login {
 
 /// What the meta leader has yet to get done at the other cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Errand {
+pub struct Errand {
     pub at: Counterpart,
     pub promotion: Promotion,
     pub task: Task,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Task {
+pub enum Task {
     /// With the login by which the source will follow this cluster.
     Seal(Login),
     Lift,
@@ -101,27 +109,32 @@ pub(crate) enum Task {
 }
 
 impl Pairing {
-    pub(crate) fn source(&self) -> Option<&Counterpart> {
+    #[doc(hidden)]
+    pub fn source(&self) -> Option<&Counterpart> {
         if let Role::Standby(source) = &self.role { Some(source) } else { None }
     }
 
     /// The planned promotion that is neither committed nor cancelled.
-    pub(crate) fn open_promotion(&self) -> Option<Promotion> {
+    #[doc(hidden)]
+    pub fn open_promotion(&self) -> Option<Promotion> {
         self.errand.as_ref().filter(|errand| matches!(errand.task, Task::Seal(_))).map(|errand| errand.promotion)
     }
 
     /// Follows `source` from a new copy.
-    pub(crate) fn copy(&mut self, source: &Counterpart) {
+    #[doc(hidden)]
+    pub fn copy(&mut self, source: &Counterpart) {
         self.follow(source);
         self.is_as_sealed = false;
     }
 
-    pub(crate) fn promote(&mut self, era: u64) {
+    #[doc(hidden)]
+    pub fn promote(&mut self, era: u64) {
         (self.era, self.errand) = (era, None);
         self.take_role(Role::Primary);
     }
 
-    pub(crate) fn seal(&mut self, promotion: Promotion) {
+    #[doc(hidden)]
+    pub fn seal(&mut self, promotion: Promotion) {
         let is_free = match self.role {
             Role::Primary => true,
             Role::Sealed(other) => other.of == promotion.of,
@@ -133,7 +146,8 @@ impl Pairing {
         }
     }
 
-    pub(crate) fn lift(&mut self, promotion: Promotion) {
+    #[doc(hidden)]
+    pub fn lift(&mut self, promotion: Promotion) {
         if matches!(self.role, Role::Sealed(own) if own.of == promotion.of && own.number <= promotion.number) {
             self.take_role(Role::Primary);
         }
@@ -143,7 +157,8 @@ impl Pairing {
     }
 
     /// The promotion is committed, and has made `source` the primary.
-    pub(crate) fn give_way(&mut self, promotion: Promotion, source: &Counterpart) {
+    #[doc(hidden)]
+    pub fn give_way(&mut self, promotion: Promotion, source: &Counterpart) {
         if self.role == Role::Sealed(promotion) {
             self.follow(source);
         }
@@ -168,25 +183,30 @@ impl Pairing {
 }
 
 impl Topology {
-    pub(crate) fn pairing(&self) -> &Pairing {
+    #[doc(hidden)]
+    pub fn pairing(&self) -> &Pairing {
         &self.pairing
     }
 
-    pub(crate) fn lineage(&self) -> Lineage {
+    #[doc(hidden)]
+    pub fn lineage(&self) -> Lineage {
         Lineage { cluster: self.cluster_id, era: self.pairing.era, reset_count: self.pairing.reset_count }
     }
 
-    pub(crate) fn is_primary(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_primary(&self) -> bool {
         self.pairing.role == Role::Primary
     }
 
     /// § Only a primary starts slot moves, and another role takes effect when the last of them has ended.
-    pub(crate) fn is_read_only(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_read_only(&self) -> bool {
         !self.is_primary() && self.moves.is_empty()
     }
 
     /// Whether no slot may begin to move, and the number of groups stays as it is.
-    pub(crate) fn keeps_shape(&self) -> bool {
+    #[doc(hidden)]
+    pub fn keeps_shape(&self) -> bool {
         self.follows_streams() || !self.is_primary()
     }
 

@@ -5,17 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
+use kvorum_protocol::slot::{SLOT_COUNT, Spread};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Address, ClusterConfig, ClusterId, Epoch, FIRST_LEVEL, GroupId, MoveId, NodeId, NodeInfo, ReplicaId, Settings,
     Topology, TopologyError, WantedSettings, Zones,
 };
-use crate::cluster::group_count::GroupPolicy;
-use crate::cluster::losses::Losses;
-use crate::collections::CollectTree;
-use crate::planted::{self, Bug};
-use crate::slot::{SLOT_COUNT, Spread};
+use crate::group_count::GroupPolicy;
+use crate::losses::Losses;
 
 /// The most replicas of one group. A Raft commit waits for a majority of them.
 pub const REPLICA_COUNT_MAX: u32 = 7;
@@ -149,7 +149,8 @@ impl FoundingPlan {
 
     /// Lays the cluster out again, with its voters spread over these zones. The plan does not hold the zones: each node
     /// logs its own once the cluster runs.
-    pub(crate) fn spread_over(&mut self, zones: &Zones) {
+    #[doc(hidden)]
+    pub fn spread_over(&mut self, zones: &Zones) {
         if self.topology.nodes.keys().all(|node| zones.of(*node).is_some()) {
             self.lay_out_again(zones);
         }
@@ -157,7 +158,8 @@ impl FoundingPlan {
 
     /// Gives the cluster its prefixes, and `--groups` in place of plain mode's default of one group. A standby learns
     /// its prefixes from its source, so the intent may not reflect them.
-    pub(crate) fn set_spread(&mut self, spread: &Spread, groups: Option<u32>) {
+    #[doc(hidden)]
+    pub fn set_spread(&mut self, spread: &Spread, groups: Option<u32>) {
         if spread.is_empty() {
             return;
         }

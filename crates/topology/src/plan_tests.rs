@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_protocol::slot::SLOT_COUNT;
+
 use super::fixture::{info, intent, members, node, plan, seed};
 use super::{Founder, FoundingPlan, GroupId, MetaRole, NodeId, PlanError, PlanWarning, TopologyError};
-use crate::slot::SLOT_COUNT;
 
 #[test]
 fn every_layout_is_valid_contiguous_and_balanced() {

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use super::{MetaError, MetaOutcome, NodeId, ReplicaId, Topology};
 
 /// The feature level that introduced proxies.
-pub(crate) const PROXY_LEVEL: u16 = 3;
+pub const PROXY_LEVEL: u16 = 3;
 /// The most proxies in one cluster. Each pair exchanges subscription counts, so the servers' work grows quadratically.
 pub(crate) const PROXY_COUNT_MAX: usize = 64;
 
 /// The part of a client id that names the client's node. Never 0.
-pub(crate) type ClientTag = u16;
+pub type ClientTag = u16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proxies {
@@ -26,19 +26,21 @@ pub(super) struct Proxies {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProxyInfo {
+pub struct ProxyInfo {
     pub tag: ClientTag,
     /// For operators only: nobody connects to a proxy.
     pub address: String,
 }
 
 impl Topology {
-    pub(crate) fn proxies(&self) -> &BTreeMap<NodeId, ProxyInfo> {
+    #[doc(hidden)]
+    pub fn proxies(&self) -> &BTreeMap<NodeId, ProxyInfo> {
         &self.proxies.listed
     }
 
     /// Whether the cluster is a single server without proxies.
-    pub(crate) fn is_one_process(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_one_process(&self) -> bool {
         self.nodes.len() == 1 && self.proxies().is_empty()
     }
 
@@ -48,20 +50,24 @@ impl Topology {
         servers.chain(self.proxies().iter().map(|(node, info)| (*node, info.tag)))
     }
 
-    pub(crate) fn client_tag(&self, node: NodeId) -> Option<ClientTag> {
+    #[doc(hidden)]
+    pub fn client_tag(&self, node: NodeId) -> Option<ClientTag> {
         self.client_tags().find(|(other, _)| *other == node).map(|(_, tag)| tag)
     }
 
-    pub(crate) fn node_with_tag(&self, tag: ClientTag) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn node_with_tag(&self, tag: ClientTag) -> Option<NodeId> {
         self.client_tags().find(|(_, other)| *other == tag).map(|(node, _)| node)
     }
 
     /// This topology without its large parts, which change only with the version of [`Self::config`].
-    pub(crate) fn without_large_parts(&self) -> Self {
+    #[doc(hidden)]
+    pub fn without_large_parts(&self) -> Self {
         Self { users: Arc::default(), libraries: Arc::default(), indexes: Arc::default(), ..self.clone() }
     }
 
-    pub(crate) fn with_large_parts_of(self, other: &Self) -> Self {
+    #[doc(hidden)]
+    pub fn with_large_parts_of(self, other: &Self) -> Self {
         Self { users: other.users.clone(), libraries: other.libraries.clone(), indexes: other.indexes.clone(), ..self }
     }
 
@@ -92,7 +98,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    pub(crate) fn check_new_proxy(&self, tag: Option<ClientTag>) -> Result<(), MetaError> {
+    #[doc(hidden)]
+    pub fn check_new_proxy(&self, tag: Option<ClientTag>) -> Result<(), MetaError> {
         if self.level < PROXY_LEVEL {
             Err(MetaError::Level { needed: PROXY_LEVEL })
         } else if tag.is_some_and(|tag| !self.is_free(tag)) {
@@ -133,7 +140,7 @@ fn tag_of(replica: ReplicaId) -> ClientTag {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{MetaOp, fixture_topology};
+    use crate::{MetaOp, fixture_topology};
 
     fn at_level(level: u16) -> Topology {
         Topology { level, ..fixture_topology(3, 3, 3) }

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::collections::CollectTree;
+
 use super::{GroupId, Hints, NodeId, Topology};
-use crate::collections::CollectTree;
-use crate::slot::Slot;
 
 impl Topology {
     /// Assigns each of `slots` to a group that `node` leads, so that the node serves the slot. `None` if the node leads
@@ -57,8 +58,8 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture::{node, topology};
-    use crate::cluster::{LeaderHint, MetaOp};
+    use crate::fixture::{node, topology};
+    use crate::{LeaderHint, MetaOp};
 
     /// Builds hints from pairs of a group and the number of the node that leads it.
     fn hints(topology: &Topology, leaders: &[(u32, u8)]) -> Hints {

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT};
+
 use super::{GroupId, Hints, NodeId, Topology};
-use crate::slot::{KeySlot, SLOT_COUNT};
 
 /// Where a request goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,8 +106,8 @@ impl RouteTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::LeaderHint;
-    use crate::cluster::fixture::{node, topology};
+    use crate::LeaderHint;
+    use crate::fixture::{node, topology};
 
     fn led_by(topology: &Topology, group: GroupId, term: u64, leader: NodeId) -> LeaderHint {
         let replicas = &topology.group(group).unwrap().replicas;
@@ -143,7 +144,7 @@ mod tests {
         let mut hints = Hints::default();
         let leader = led_by(&topology, group, 3, node(2));
         hints.learn(group, leader);
-        hints.learn_election(group, crate::cluster::Ballot { term: 4, replica: leader.replica });
+        hints.learn_election(group, crate::Ballot { term: 4, replica: leader.replica });
         let table = RouteTable::new(&topology, &hints, node(1), &BTreeSet::new());
         assert_eq!(table.route(key_slot), Route::Park(group));
         hints.learn(group, LeaderHint { term: 5, node: node(99), ..leader });

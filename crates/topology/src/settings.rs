@@ -3,10 +3,9 @@
 
 use std::fmt;
 
+use kvorum_config::Storage;
+use kvorum_protocol::slot::Spread;
 use serde::{Deserialize, Serialize};
-
-use crate::config::Storage;
-use crate::slot::Spread;
 
 /// The cluster's own settings, part of the topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -50,7 +49,8 @@ impl Settings {
     const SPREAD_IN_MEMORY: u32 = u32::from_be_bytes(*b"KVSM");
 
     /// § Founding nodes compare this value, so they agree on the prefixes, and none runs an earlier release.
-    pub(crate) fn hash_check_with(storage: Storage, spread: &Spread) -> u64 {
+    #[doc(hidden)]
+    pub fn hash_check_with(storage: Storage, spread: &Spread) -> u64 {
         let mark = if storage == Storage::Disk { Self::SPREAD_ON_DISK } else { Self::SPREAD_IN_MEMORY };
         if spread.is_empty() {
             Self::hash_check_for(storage)

@@ -6,15 +6,15 @@
 
 use std::fmt;
 
+use kvorum_protocol::slot::{KeySlot, Spread};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{GroupId, Topology, WantedSettings};
-use crate::slot::{KeySlot, Spread};
 
 /// What a node was started with. Without prefixes, it takes those of its cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WantedSpread {
+pub struct WantedSpread {
     pub spread: Spread,
     pub is_cluster_mode: bool,
 }
@@ -22,7 +22,7 @@ pub(crate) struct WantedSpread {
 /// § What a standby must share with its source. Ops carry their key slot, and the order of a large set, and so SPOP,
 /// depends on the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyHashing {
+pub struct KeyHashing {
     pub secret: [u64; 4],
     pub spread: Spread,
 }
@@ -53,16 +53,19 @@ impl WantedSpread {
 }
 
 impl Topology {
-    pub(crate) fn spread(&self) -> &Spread {
+    #[doc(hidden)]
+    pub fn spread(&self) -> &Spread {
         &self.spread
     }
 
-    pub(crate) fn key_hashing(&self) -> KeyHashing {
+    #[doc(hidden)]
+    pub fn key_hashing(&self) -> KeyHashing {
         KeyHashing { secret: self.hash_secret, spread: self.spread.clone() }
     }
 
     /// `None` without `--spread`.
-    pub(crate) fn home_group(&self) -> Option<GroupId> {
+    #[doc(hidden)]
+    pub fn home_group(&self) -> Option<GroupId> {
         (!self.spread.is_empty()).then(|| self.group_of(KeySlot::HOME.slot()))
     }
 }

@@ -1,9 +1,10 @@
 //! The prefixes of `--spread` in encoded topologies, and the home group.
 
+use kvorum_protocol::slot::Spread;
+use kvorum_runtime::clock::Timestamp;
+
 use super::fixture::{node, plan, spread_plan, topology};
 use super::{FoundingPlan, GroupId, MetaOp, Topology};
-use crate::clock::Timestamp;
-use crate::slot::Spread;
 
 #[test]
 fn the_prefixes_survive_every_encoding() {

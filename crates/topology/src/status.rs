@@ -1,13 +1,13 @@
 //! What `CLUSTER KVORUM STATUS` answers, as one JSON bulk string: the state of the cluster as the asked node sees it.
 //! `kvorum cluster status` prints it, the status page shows it. Fields are only ever added.
 
+use kvorum_config::Storage;
 use serde::{Deserialize, Serialize};
 
 use super::GroupCount;
-use crate::config::Storage;
 
 /// How an operator makes one cluster of nodes that are in several.
-pub(crate) const SPLIT_ADVICE: &str = "Choose the cluster to keep. Stop all nodes of the others, move their data \
+pub const SPLIT_ADVICE: &str = "Choose the cluster to keep. Stop all nodes of the others, move their data \
     directories away, and start them again. If initial-cluster or join is out of date instead, correct it and restart.";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -50,24 +50,29 @@ pub struct ClusterStatus {
     pub proxies: Vec<ProxyStatus>,
     /// The Redis that the cluster follows.
     #[serde(default)]
-    pub(crate) following: Option<super::FollowStatus>,
+    #[doc(hidden)]
+    pub following: Option<super::FollowStatus>,
     /// Its shards, if it is followed in streams.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) streams: Vec<super::StreamStatus>,
+    #[doc(hidden)]
+    pub streams: Vec<super::StreamStatus>,
     /// `None` unless the cluster has had a standby, or has been one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) pair: Option<super::PairStatus>,
+    #[doc(hidden)]
+    pub pair: Option<super::PairStatus>,
     /// From the asked node, and from each server that answers. Releases before 0.5 report none.
     #[serde(default)]
-    pub(crate) conditions: Vec<NodeCondition>,
+    #[doc(hidden)]
+    pub conditions: Vec<NodeCondition>,
     /// `None` without `--spread`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) spread: Option<SpreadStatus>,
+    #[doc(hidden)]
+    pub spread: Option<SpreadStatus>,
 }
 
 /// The sizes are those of one copy in memory. Each is `None` unless all leaders that it depends on have answered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SpreadStatus {
+pub struct SpreadStatus {
     pub prefixes: Vec<String>,
     pub home_group: u32,
     pub home_keys: Option<u64>,
@@ -79,7 +84,7 @@ pub(crate) struct SpreadStatus {
 /// What only a node itself knows about its health. § The verdict and the alerts' gauges are both made from this, so
 /// that they agree.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NodeCondition {
+pub struct NodeCondition {
     /// Node id.
     pub node: String,
     /// `None` if the node keeps no data on disk.
@@ -95,7 +100,7 @@ pub(crate) struct NodeCondition {
 /// How close the data that cannot be evicted is to its bound, the lower of `maxmemory` and the node's capacity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fullness {
+pub enum Fullness {
     #[default]
     Roomy,
     NearlyFull,

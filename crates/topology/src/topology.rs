@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot, Spread};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, Followed, GroupId, KeyRollout, Libraries, Move, MoveId,
     NodeId, ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
 };
-use crate::clock::Timestamp;
-use crate::cluster::group_count::GroupPolicy;
-use crate::cluster::losses::Losses;
-use crate::cluster::proxies::Proxies;
-use crate::collections::CollectTree;
-use crate::slot::{SLOT_COUNT, Slot, Spread};
+use crate::group_count::GroupPolicy;
+use crate::losses::Losses;
+use crate::proxies::Proxies;
 
 /// The most voters that the meta group has. More would slow its commits without a useful gain in fault tolerance.
 pub const META_VOTER_COUNT_MAX: usize = 5;
@@ -75,7 +75,7 @@ pub enum MetaRole {
 /// The feature level of release 0.1, the lowest.
 pub const FIRST_LEVEL: u16 = 1;
 /// The feature level of this release. `raft/level.rs` has the rules.
-pub(crate) const LATEST_LEVEL: u16 = 6;
+pub const LATEST_LEVEL: u16 = 6;
 
 /// The cluster's replicated map of slots, groups, replicas and nodes. A `Topology` always belongs to a founded cluster;
 /// a node that is not in a cluster yet holds `None`.

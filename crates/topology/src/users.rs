@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::collections::CollectTree;
-
+use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
@@ -22,9 +21,9 @@ const OUTCOMES_KEPT: usize = 256;
 
 /// The name of the entry that holds the hashes of the passwords which CONFIG SET requirepass has replaced, newest
 /// first. The entry is not a user, and cannot clash with one because user names have no spaces.
-pub(crate) const REPLACED_PASSWORDS: &[u8] = b"replaced passwords";
+pub const REPLACED_PASSWORDS: &[u8] = b"replaced passwords";
 /// The feature level from which that entry is written. Release 0.2 would mistake it for a user.
-pub(crate) const REPLACED_PASSWORDS_LEVEL: u16 = 3;
+pub const REPLACED_PASSWORDS_LEVEL: u16 = 3;
 
 /// New rules by user name. `None` deletes the user.
 pub type UserEdits = BTreeMap<Vec<u8>, Option<UserRules>>;
@@ -95,7 +94,8 @@ impl StoredUsers {
     }
 
     /// `None` until CONFIG SET requirepass has changed the default user.
-    pub(crate) fn replaced_passwords(&self) -> Option<&[Vec<u8>]> {
+    #[doc(hidden)]
+    pub fn replaced_passwords(&self) -> Option<&[Vec<u8>]> {
         self.by_name.get(REPLACED_PASSWORDS).map(|entry| &entry.rules.0[..])
     }
 

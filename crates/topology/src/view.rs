@@ -14,9 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, Slot};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+
 use super::{Epoch, GroupId, Hints, NodeId, NodeInfo, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::slot::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, Slot};
 
 /// Neighbouring key slots, both ends included, that one node serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -218,8 +219,8 @@ fn owner(topology: &Topology, hints: &Hints, lost: &BTreeSet<NodeId>, group: Gro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture::{node, topology};
-    use crate::cluster::{Ballot, LeaderHint, ReplicaId};
+    use crate::fixture::{node, topology};
+    use crate::{Ballot, LeaderHint, ReplicaId};
 
     static NONE_ABSENT: Absent = Absent { lost: BTreeSet::new(), failed: BTreeSet::new(), leaderless: BTreeMap::new() };
 

@@ -8,17 +8,17 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_config::trim_zone;
+use kvorum_runtime::collections::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
-use crate::collections::SortedMap;
-use crate::config::trim_zone;
 
 /// The feature level that introduced zones.
-pub(crate) const ZONE_LEVEL: u16 = 3;
+pub const ZONE_LEVEL: u16 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Zones(BTreeMap<NodeId, String>);
+pub struct Zones(BTreeMap<NodeId, String>);
 
 impl Zones {
     /// Trimmed, because nodes of release 0.3 log their names untrimmed.
@@ -56,13 +56,13 @@ impl Zones {
     }
 
     /// Whether the loss of some named zone would leave these voters without a majority.
-    pub fn depend_on_one(&self, voters: &[NodeId]) -> bool {
+    pub(crate) fn depend_on_one(&self, voters: &[NodeId]) -> bool {
         let zones = || voters.iter().filter_map(|voter| self.of(*voter));
         zones().any(|zone| 2 * zones().filter(|other| *other == zone).count() >= voters.len())
     }
 
     /// The first node of each zone, then the second of each, and so on. The first of `nodes` stays in front.
-    pub fn interleave(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+    pub(crate) fn interleave(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let mut seen = SortedMap::new();
         let mut keyed = Vec::new();
         for (position, node) in nodes.enumerate() {
@@ -76,7 +76,8 @@ impl Zones {
 }
 
 impl Topology {
-    pub(crate) fn zones(&self) -> &Zones {
+    #[doc(hidden)]
+    pub fn zones(&self) -> &Zones {
         &self.zones
     }
 
@@ -100,7 +101,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{MetaOp, fixture_node, fixture_topology};
+    use crate::{MetaOp, fixture_node, fixture_topology};
 
     #[test]
     fn names_that_were_logged_untrimmed_are_kept_and_count_as_one_zone() {

@@ -12,21 +12,23 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use kvorum_command::{OpCode, Outline, op};
+use kvorum_control::files::indexes_field;
+use kvorum_control::files::temporary_file;
+use kvorum_group::replay_failure;
+use kvorum_keyspace::rdb::file::{FileReader, IndexNames, Record, Version, file_head};
+use kvorum_keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
+use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
+use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::random;
+use kvorum_topology::{LATEST_LEVEL, StoredIndexes};
+
 use super::dump::Dump;
 use super::error::TransferError;
 use super::images::write_images;
 use super::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 use crate::client::progress;
-use crate::clock::Timestamp;
-use crate::cluster::{LATEST_LEVEL, StoredIndexes};
-use crate::command::{OpCode, Outline, op};
-use crate::files::indexes_field;
-use crate::files::temporary_file;
-use crate::keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
-use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::random;
-use crate::rdb::file::{FileReader, IndexNames, Record, Version, file_head};
-use crate::slot::{KeySlot, Slot, SlotSet};
 
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
@@ -182,7 +184,7 @@ impl Replay {
                 OpCode::FLUSH_ALL => KeySlot::all().for_each(|slot| keyspace.flush(slot, position)),
                 _ => drop(op::apply(&op, position, self.now, keyspace, &mut reply)),
             }
-            if let Some(message) = reply.replay_failure() {
+            if let Some(message) = replay_failure(&reply) {
                 return Err(ReplayError::Failed { command: Outline::of(&op).shown(), message });
             }
         }

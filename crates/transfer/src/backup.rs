@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
+use kvorum_config::HostPort;
+use kvorum_control::files::PartialFile;
+use kvorum_keyspace::rdb::file::Version;
+use kvorum_raft::sync_directory;
 
 use super::destination::{Destination, is_stream};
 use super::download::{FileSummary, SILENCE_MAX, receive_file, request_file};
@@ -15,10 +19,6 @@ use super::recover::{RecoveryFlags, recover};
 use super::series::Series;
 use super::upload::Remote;
 use crate::client::{Access, AccessFlags, ClientError, Connection};
-use crate::config::HostPort;
-use crate::files::PartialFile;
-use crate::raft::sync_directory;
-use crate::rdb::file::Version;
 
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A backup's name until it is uploaded. § Each attempt replaces this file, so retries during an outage neither fill
@@ -114,7 +114,7 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
 }
 
 /// Tells the cluster that a backup has just been verified and stored.
-pub(crate) fn record_backup(node: &HostPort, access: &Access) -> Result<(), ClientError> {
+pub fn record_backup(node: &HostPort, access: &Access) -> Result<(), ClientError> {
     let mut connection = Connection::open(node, access, RECORD_WAIT_MAX)?;
     connection.require_kvorum()?;
     connection.request(&["REPLCONF", "rdb-stored", "1"]).map(drop)

@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use kvorum_command::op::KEY_BYTES_MAX;
+use kvorum_control::files::{INDEXES_FIELD, SETTINGS_FIELD, add_carried_indexes};
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_keyspace::rdb::file::{Record, StoredKey, shown_key};
+use kvorum_protocol::Frame;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
+
 use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::indexes::FoundIndexes;
 use super::target::{Batch, Outcome, Target};
 use super::time_series::{LostRule, lost_rules};
-use crate::clock::Timestamp;
-use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
-use crate::command::op::KEY_BYTES_MAX;
-use crate::files::{INDEXES_FIELD, SETTINGS_FIELD, add_carried_indexes};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Frame;
-use crate::rdb::file::{Record, StoredKey, shown_key};
 
 /// How many kinds of unsupported keys, and how many modules, are named.
 const NAMES_MAX: usize = 32;

@@ -5,8 +5,9 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use kvorum_control::files::{PartialFile, is_backup};
+
 use super::error::TransferError;
-use crate::files::{PartialFile, is_backup};
 
 /// Writes are not buffered.
 pub enum Destination {

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
+use kvorum_command::parse_integer;
+use kvorum_keyspace::rdb::file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
 
 use super::error::TransferError;
 use crate::client::{ClientError, Connection, encoded, progress};
-use crate::command::parse_integer;
-use crate::rdb::file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
 
 /// How long a server may be silent while it prepares or sends its file.
 pub const SILENCE_MAX: Duration = Duration::from_secs(300);

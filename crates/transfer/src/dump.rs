@@ -6,12 +6,13 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use kvorum_control::files::temporary_file;
+use kvorum_keyspace::rdb::file::{FileError, FileReader, IndexNames, Record, StoredKey, is_own_file};
+
 use super::append_only::{find_manifest, open_listed, replay_to_dump};
 use super::destination::is_stream;
 use super::error::TransferError;
 use crate::client::progress;
-use crate::files::temporary_file;
-use crate::rdb::file::{FileError, FileReader, IndexNames, Record, StoredKey, is_own_file};
 
 /// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
 const END_MARK_BYTES: usize = 40;

@@ -4,15 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use indicatif::HumanCount;
+use kvorum_config::HostPort;
+use kvorum_config::tls::TlsError;
+use kvorum_control::files::CarriedError;
+use kvorum_group::offline::SalvageError;
+use kvorum_keyspace::rdb::file::{FileError, shown_key};
 
 use super::replay::ReplayError;
 use super::survey::Sentinel;
 use crate::client::ClientError;
-use crate::config::HostPort;
-use crate::files::CarriedError;
-use crate::offline::SalvageError;
-use crate::rdb::file::{FileError, shown_key};
-use crate::tls::TlsError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
 
-use crate::keyspace::Image;
-use crate::rdb::file::{Checksum, KeyWriter};
+use kvorum_keyspace::Image;
+use kvorum_keyspace::rdb::file::{Checksum, KeyWriter};
 
 struct Sink<W> {
     file: W,

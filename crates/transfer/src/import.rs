@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kvorum_config::{HostPort, SourceUrl};
+use kvorum_control::files::CarriedSettings;
 
 use super::check::{Existing, Findings, check};
 use super::dump::Dump;
@@ -14,8 +16,6 @@ use super::settings::restore_settings;
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
 use crate::client::{Access, AccessFlags};
-use crate::config::{HostPort, SourceUrl};
-use crate::files::CarriedSettings;
 
 #[derive(Debug, Args)]
 pub struct ImportFlags {

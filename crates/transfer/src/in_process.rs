@@ -4,6 +4,9 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use kvorum_config::{Config, HostPort};
+use kvorum_topology::Topology;
+
 use super::check::{Existing, check};
 use super::dump::Dump;
 use super::error::TransferError;
@@ -13,8 +16,6 @@ use super::load::{Tally, load_keys, load_libraries};
 use super::target::Target;
 use super::time_series::RuleReach;
 use crate::client::{ClientError, Connection};
-use crate::cluster::Topology;
-use crate::config::{Config, HostPort};
 
 /// Loads the file into the empty node that `connect` opens blocking sockets to. Blocks, and returns a line for the log.
 pub fn import_in_process(

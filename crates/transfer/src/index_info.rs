@@ -4,8 +4,7 @@
 //! results. Options that Kvorum does not have, such as FILTER, are passed on for the cluster to refuse.
 
 use bytes::Bytes;
-
-use crate::protocol::Frame;
+use kvorum_protocol::Frame;
 
 /// Each name in an index's definition, its option, and the value that Redis shows if the option was not given.
 const SETTINGS: [(&str, &str, &str); 8] = [
@@ -108,9 +107,10 @@ fn word(frame: &Frame) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::{Reply, decode_frame};
+    use kvorum_search::{Definition, IndexStats};
+
     use super::*;
-    use crate::protocol::{Reply, decode_frame};
-    use crate::search::{Definition, IndexStats};
 
     fn list(words: &str) -> Vec<Frame> {
         words.split(' ').map(|word| word.parse().map_or(Frame::Simple(word.into()), Frame::Integer)).collect()

@@ -6,17 +6,17 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use kvorum_keyspace::rdb::file::{IndexNames, shown_key};
+use kvorum_protocol::Frame;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_search::SearchError;
+use kvorum_topology::{IndexEdit, IndexRefusal, StoredIndexes};
 
 use super::check::Existing;
 use super::error::TransferError;
 use super::index_info::words_of_info;
 use super::target::Target;
 use crate::client::{ClientError, Connection};
-use crate::cluster::{IndexEdit, IndexRefusal, StoredIndexes};
-use crate::collections::CollectTree;
-use crate::protocol::Frame;
-use crate::rdb::file::{IndexNames, shown_key};
-use crate::search::SearchError;
 
 /// The indexes that the sources have.
 #[derive(Debug, Default)]

@@ -4,15 +4,16 @@
 //! renamed. Commands such as RPUSH must not run twice, so after a lost reply the work starts again under a new
 //! temporary key. That key expires by itself if the import is killed.
 
+use kvorum_keyspace::rdb::file::StoredKey;
+use kvorum_protocol::Frame;
+use kvorum_protocol::slot::Spread;
+use kvorum_runtime::random;
+
 use super::check::Existing;
 use super::dump::Dump;
 use super::error::TransferError;
 use super::rebuild::{Piece, rebuild};
 use super::target::{Batch, Outcome, Target};
-use crate::protocol::Frame;
-use crate::random;
-use crate::rdb::file::StoredKey;
-use crate::slot::Spread;
 
 const ATTEMPTS_MAX: usize = 8;
 const TEMPORARY_KEY_SECONDS: &[u8] = b"600";

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use kvorum_config::HostPort;
+use kvorum_protocol::Frame;
+use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
+use kvorum_topology::{Address, NODE_COUNT_MAX, STREAM_COUNT_MAX};
+
 use super::survey::is_moving_slots;
 use crate::client::{Access, ClientError, Connection};
-use crate::cluster::{Address, NODE_COUNT_MAX, STREAM_COUNT_MAX};
-use crate::config::HostPort;
-use crate::protocol::Frame;
-use crate::slot::{KeySlot, KeySlotRanges};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 const NAME_BYTES_MAX: usize = 255;

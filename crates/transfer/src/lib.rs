@@ -20,16 +20,20 @@
 //! | `target` | sending commands to a cluster through redirections and failovers |
 //! | `follow/`, `migrate/` | a node's link to a Redis; the command that starts it and cuts over |
 //! | `replay/`, `append_only` | turning Redis's commands into ops; making a dump of an append-only file |
+//! | `client/` | the connection of the operator's commands to a server |
 //! | `error` | what can go wrong |
 //!
 //! An import holds one batch of 2 MiB. A larger value is built under a temporary key and then renamed; if the command
 //! is killed, that key expires after ten minutes. A dry run does not compare function libraries with the cluster's. A
 //! source need not allow INFO: its databases are then found with SELECT. Of several files with users and settings, the
 //! first counts.
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod append_only;
 mod backup;
 mod check;
+pub mod client;
 mod destination;
 mod download;
 mod dump;
@@ -59,11 +63,14 @@ mod time_series;
 mod until;
 mod upload;
 
-pub(crate) use backup::record_backup;
-pub use backup::{BackupFlags, backup};
-pub(crate) use follow::keep_link;
+pub use backup::{BackupFlags, backup, record_backup};
+pub use follow::keep_link;
 pub use import::{ImportFlags, import};
 pub use in_process::import_in_process;
-pub(crate) use migrate::{MigrateFlags, migrate};
+pub use migrate::{MigrateFlags, migrate};
 #[cfg(fuzzing)]
-pub(crate) use replay::check_any_stream;
+pub use replay::check_any_stream;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;

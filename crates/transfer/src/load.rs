@@ -4,16 +4,17 @@
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use kvorum_command::{dump_libraries, open_libraries};
+use kvorum_keyspace::rdb::file::{Record, StoredKey};
+use kvorum_protocol::{FRAME_BYTES_MAX, Frame, IntegerText};
+use kvorum_topology::LIBRARY_COUNT_MAX;
+
 use super::check::{Existing, Findings};
 use super::dump::Dump;
 use super::error::TransferError;
 use super::large::{Loaded, load_large};
 use super::target::{Batch, Outcome, Target};
 use super::time_series::needs_pieces;
-use crate::cluster::LIBRARY_COUNT_MAX;
-use crate::command::{dump_libraries, open_libraries};
-use crate::protocol::{FRAME_BYTES_MAX, Frame, IntegerText};
-use crate::rdb::file::{Record, StoredKey};
 
 /// A longer string is sent as the dump has it, which is often compressed.
 const SET_BYTES_MAX: u64 = 512;

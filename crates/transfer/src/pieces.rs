@@ -4,10 +4,10 @@
 
 use std::ops::Range;
 
-use crate::command::JSON_PATH_BYTES_MAX;
-use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::cuckoo::CuckooFilter;
-use crate::keyspace::types::json::{Kind, Node};
+use kvorum_command::JSON_PATH_BYTES_MAX;
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::cuckoo::CuckooFilter;
+use kvorum_keyspace::types::json::{Kind, Node};
 
 pub const PIECE_BYTES_MAX: usize = 512 << 10;
 const PIECE_WORDS_MAX: usize = 4096;

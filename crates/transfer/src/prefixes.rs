@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use indicatif::{HumanBytes, HumanCount};
+use kvorum_keyspace::rdb::file::{Record, shown_key};
 
 use super::dump::Dump;
 use super::error::TransferError;
-use crate::rdb::file::{Record, shown_key};
 
 const SEPARATORS: &[u8] = b":-_./|#";
 const LEVEL_COUNT_MAX: usize = 8;

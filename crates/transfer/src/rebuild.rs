@@ -3,16 +3,17 @@
 //! A list, set, sorted set or hash is cut as it is read. Decoding it first would take longer than the cluster needs to
 //! store it.
 
+use kvorum_keyspace::rdb::Element;
+use kvorum_keyspace::rdb::file::{FileError, StoredKey, payload_of};
+use kvorum_keyspace::types::json::Document;
+use kvorum_keyspace::types::stream::{Figures, Stream, StreamId};
+use kvorum_keyspace::types::vector_set::VectorSet;
+use kvorum_keyspace::{AnyValue, Collection, ValueType};
+use kvorum_protocol::{IntegerText, double_text};
+use kvorum_runtime::clock::Timestamp;
+
 use super::pieces::{PIECE_BYTES_MAX, send_cuckoo, send_document, send_filter};
 use super::time_series::send_series;
-use crate::clock::Timestamp;
-use crate::keyspace::types::json::Document;
-use crate::keyspace::types::stream::{Figures, Stream, StreamId};
-use crate::keyspace::types::vector_set::VectorSet;
-use crate::keyspace::{AnyValue, Collection, ValueType};
-use crate::protocol::{IntegerText, double_text};
-use crate::rdb::Element;
-use crate::rdb::file::{FileError, StoredKey, payload_of};
 
 /// A value of up to this size is written by one RESTORE.
 pub const RESTORE_BYTES_MAX: u64 = 2 << 20;

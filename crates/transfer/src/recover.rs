@@ -4,6 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use kvorum_control::files::{indexes_field, settings_field};
+use kvorum_group::offline::{GroupCopy, Salvage, salvage_directories};
+use kvorum_group::{Sweep, SweepSettings};
+use kvorum_keyspace::rdb::file::{Version, file_head, own_fields, version_needed};
+use kvorum_keyspace::spill::Directory;
+use kvorum_protocol::slot::{SlotSet, Slots};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::platform;
 
 use super::destination::Destination;
 use super::download::FileSummary;
@@ -11,15 +20,6 @@ use super::error::{TransferError, keys};
 use super::images::write_images;
 use super::until::Until;
 use crate::client::progress;
-use crate::clock::Timestamp;
-use crate::files::{indexes_field, settings_field};
-use crate::group::{Sweep, SweepSettings};
-use crate::ledger::Ledger;
-use crate::offline::{GroupCopy, Salvage, salvage_directories};
-use crate::platform;
-use crate::rdb::file::{Version, file_head, own_fields, version_needed};
-use crate::slot::{SlotSet, Slots};
-use crate::spill::Directory;
 
 /// All segments and snapshots are open at once, and a long history has many.
 const OPEN_FILES_MAX: u64 = 1 << 20;

@@ -5,16 +5,17 @@
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
+use kvorum_command::open_libraries;
+use kvorum_keyspace::rdb::file::{Checksum, Version, dumped_key, file_head};
+use kvorum_keyspace::rdb::is_series_payload;
+use kvorum_protocol::{Frame, encode_command};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
+
 use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::survey::databases;
 use crate::client::{ClientError, Connection, progress};
-use crate::clock::Timestamp;
-use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
-use crate::command::open_libraries;
-use crate::protocol::{Frame, encode_command};
-use crate::rdb::file::{Checksum, Version, dumped_key, file_head};
-use crate::rdb::is_series_payload;
 
 const PAGE_KEY_COUNT: &[u8] = b"100";
 /// § The source buffers the replies of a pipeline. That counts towards its `maxmemory`, and can make it evict keys.

@@ -6,10 +6,11 @@ use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use kvorum_control::files::{PartialFile, is_backup};
+use kvorum_runtime::clock::{Timestamp, utc};
+
 use super::destination::is_stream;
 use super::error::TransferError;
-use crate::clock::{Timestamp, utc};
-use crate::files::{PartialFile, is_backup};
 
 /// A backup's name, with 0 for each digit.
 const NAME_SHAPE: &str = "kvorum-00000000T000000Z.rdb";

@@ -1,11 +1,12 @@
 //! The last step of an import with `--with-settings`, which restores a backup's settings and users. It follows the
 //! keys, because a restored user may no longer be allowed to write them. Each command is safe to repeat.
 
+use kvorum_command::acl::{DEFAULT_USER, User};
+use kvorum_control::files::CarriedSettings;
+
 use super::error::TransferError;
 use super::target::Target;
-use crate::acl::{DEFAULT_USER, User};
 use crate::client::Access;
-use crate::files::CarriedSettings;
 
 pub fn restore_settings(carried: &CarriedSettings, access: &Access, target: &mut Target) -> Result<(), TransferError> {
     let mut call = |command: &'static str, arguments: Vec<&[u8]>| {

@@ -6,6 +6,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kvorum_config::tls::{Connector, IdentityFiles};
+use kvorum_config::{HostPort, Secret, SourceUrl};
+use kvorum_control::files::temporary_file;
+use kvorum_keyspace::rdb::file::IndexNames;
+use kvorum_protocol::Frame;
+use kvorum_protocol::slot::KeySlot;
 
 use super::download::{SILENCE_MAX, receive_file, request_file};
 use super::dump::Dump;
@@ -14,12 +20,6 @@ use super::indexes::FoundIndexes;
 use super::scan::scan_to_file;
 use super::survey::{SourceKind, is_moving_slots, source_kind};
 use crate::client::{Access, ClientError, Connection, progress};
-use crate::config::{HostPort, Secret, SourceUrl};
-use crate::files::temporary_file;
-use crate::protocol::Frame;
-use crate::rdb::file::IndexNames;
-use crate::slot::KeySlot;
-use crate::tls::{Connector, IdentityFiles};
 
 const HEADING: &str = "Running source";
 

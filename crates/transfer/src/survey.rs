@@ -3,9 +3,10 @@
 //! INFO tells both, but hosted services and ACL rules forbid it or leave sections out. § What INFO does not say is
 //! asked in another way, and never assumed: a wrong guess would leave keys behind.
 
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Frame;
+
 use crate::client::{ClientError, Connection, progress};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Frame;
 
 /// How many databases are tried with SELECT.
 const PROBED_COUNT_MAX: u64 = 1 << 16;

@@ -8,15 +8,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use kvorum_command::{FunctionError, IndexError, parse_integer};
+use kvorum_config::HostPort;
+use kvorum_control::replication::{ConfigureError, FollowError, UserFailure};
+use kvorum_protocol::Frame;
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Spread};
+use kvorum_runtime::clock::Timestamp;
+
 use super::error::TransferError;
 use super::time_series::RuleReach;
 use crate::client::{Access, ClientError, Connection, encoded};
-use crate::clock::Timestamp;
-use crate::command::{FunctionError, IndexError, parse_integer};
-use crate::config::HostPort;
-use crate::protocol::Frame;
-use crate::replication::{ConfigureError, FollowError, UserFailure};
-use crate::slot::{KeySlot, SLOT_COUNT, Spread};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long a batch may go without any of its commands being answered.

@@ -4,14 +4,15 @@
 //! whole, although it is large. A rule is lost if one of its series is too large even for that, or if its keys are in
 //! different key slots of a cluster with several groups. That is never passed over in silence.
 
+use kvorum_keyspace::rdb::file::{StoredKey, payload_of, shown_key};
+use kvorum_keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, TimeSeries};
+use kvorum_keyspace::{AnyValue, Collection, ValueType};
+use kvorum_protocol::double_text;
+use kvorum_protocol::slot::Spread;
+use kvorum_topology::RULES_ACROSS_SLOTS_LEVEL;
+
 use super::pieces::{PIECE_BYTES_MAX, Run};
 use super::rebuild::RESTORE_BYTES_MAX;
-use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
-use crate::keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, TimeSeries};
-use crate::keyspace::{AnyValue, Collection, ValueType};
-use crate::protocol::double_text;
-use crate::rdb::file::{StoredKey, payload_of, shown_key};
-use crate::slot::Spread;
 
 /// The largest series that one RESTORE writes. It holds up its group for some seconds.
 const WHOLE_BYTES_MAX: u64 = 128 << 20;

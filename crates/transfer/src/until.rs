@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use chrono::DateTime;
-
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::offline::RecoveryEnd;
+use kvorum_group::offline::RecoveryEnd;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::GroupId;
 
 const FORMS: &str = "give a date, a time and a time zone, such as 2026-01-31T12:00:00Z or '2026-01-31 13:00 +01:00', \
                      or Unix seconds, or entry:GROUP:INDEX";

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use kvorum_keyspace::{DefragmentCursor, Relocation};
+use kvorum_runtime::ledger::Balance;
+use kvorum_runtime::task::Spawn;
+use kvorum_server::Shared;
+use kvorum_topology::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cluster::GroupId;
-use crate::keyspace::{DefragmentCursor, Relocation};
-use crate::ledger::Balance;
 use crate::node::resident::policy::Pace;
-use crate::server::Shared;
-use crate::task::Spawn;
 
 /// How long `advance` works and rests before it returns.
 const STINT: Duration = Duration::from_millis(100);

@@ -7,9 +7,8 @@
 
 use std::time::Duration;
 
+use kvorum_runtime::ledger::{Balance, Part, signed};
 use tokio::time::Instant;
-
-use crate::ledger::{Balance, Part, signed};
 
 /// An excess above this, plus a tenth of the data, is urgent.
 const PRESSED_BYTES: u64 = 48 << 20;

@@ -1,10 +1,11 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
+use kvorum_protocol::Args;
+use kvorum_topology::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, SEARCH_LEVEL, UserEdits};
+
 use super::databases::DATABASE_RULES_LEVEL;
 use super::error::{Mistake, RuleError};
-use crate::cluster::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, SEARCH_LEVEL, UserEdits};
-use crate::command::{Category, ClusterCommand, NodeCommand, Row, Run, table};
-use crate::protocol::Args;
+use crate::{Category, ClusterCommand, NodeCommand, Row, Run, table};
 
 /// Commands of Redis that rules may name even if Kvorum lacks them, so that an existing ACL file loads.
 const REDIS_COMMANDS: &str = "bgrewriteaof bgsave failover lolwut module module|help module|list module|load \
@@ -110,12 +111,12 @@ fn includes(command: &[u8], name: &[u8]) -> bool {
 }
 
 /// Whether Kvorum or Redis has a command of this name, which must be in lower case.
-pub(crate) fn is_command(name: &[u8]) -> bool {
+pub fn is_command(name: &[u8]) -> bool {
     table::lookup_full(name).is_some() || REDIS_COMMANDS.split(' ').any(|known| known.as_bytes() == name)
 }
 
 /// § A release cannot read a user with a later command, category or kind of rule, so these need their feature level.
-pub(crate) fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
+pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
     // Below `CONFIG_LEVEL` no user is replicated, and the caller says so.
     let is_new = |word: &&[u8]| level_of_rule(word) > level.max(CONFIG_LEVEL);
     let rules = edits.values().flatten().flat_map(|rules| &rules.0).take_while(|_| level < LATEST_LEVEL);

@@ -2,19 +2,20 @@
 
 use std::num::IntErrorKind;
 
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Args;
+
 use super::error::Mistake;
-use crate::command::{
+use crate::{
     Category, ClusterCommand, DenialReason, KeyFlag, NodeCommand, Row, Run, SlowlogCommand, database_argument,
 };
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Args;
 
 /// The feature level of `db=` and `resetdbs`.
-pub(super) const DATABASE_RULES_LEVEL: u16 = crate::command::DenialReason::Database.level();
+pub(super) const DATABASE_RULES_LEVEL: u16 = crate::DenialReason::Database.level();
 
 /// One bit for each database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DatabaseSet(u16);
+pub struct DatabaseSet(u16);
 
 const _: () = assert!(DATABASE_COUNT == u16::BITS as usize);
 
@@ -27,12 +28,12 @@ pub(super) enum DatabaseRule {
 }
 
 impl DatabaseSet {
-    pub(crate) const ALL: Self = Self(u16::MAX);
+    pub const ALL: Self = Self(u16::MAX);
     /// Search indexes cover database 0, whichever the client has selected.
     pub(super) const INDEXED: Self = Self(1);
     const NONE: Self = Self(0);
 
-    pub(crate) fn of(database: u8) -> Self {
+    pub fn of(database: u8) -> Self {
         1_u16.checked_shl(database.into()).map_or(Self::ALL, Self)
     }
 
@@ -113,15 +114,16 @@ impl DatabaseRule {
 
 /// The database that the request selects, if it is a valid SELECT.
 #[inline]
-pub(crate) fn database_selected_by(row: &Row, args: &Args<'_>) -> Option<u8> {
+pub fn database_selected_by(row: &Row, args: &Args<'_>) -> Option<u8> {
     if matches!(row.run, Run::Node(NodeCommand::Select)) { database_argument(&args[1]).ok() } else { None }
 }
 
 #[cfg(test)]
 mod tests {
+    use kvorum_config::PubsubDefault::Resetchannels;
+    use kvorum_topology::UserEdits;
+
     use crate::acl::{User, check_level};
-    use crate::cluster::UserEdits;
-    use crate::config::PubsubDefault::Resetchannels;
 
     #[test]
     fn only_a_rule_that_restricts_databases_needs_level_5() {

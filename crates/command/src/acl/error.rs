@@ -1,6 +1,6 @@
 //! Why a rule or a file of users is refused. § No text here repeats a password or its hash.
 
-use crate::cluster::USERS_BYTES_MAX;
+use kvorum_topology::USERS_BYTES_MAX;
 
 pub const NAME_BYTES_MAX: usize = 256;
 /// Limits for one user, and for the rules of one ACL SETUSER.

@@ -10,14 +10,14 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use kvorum_config::{Config, PubsubDefault, Secret};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
 use sha2::{Digest, Sha256};
 
 use super::error::{FileError, Mistake, RuleError};
 use super::user::{User, check_name, split_words};
-use crate::cluster::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
-use crate::collections::CollectTree;
-use crate::command::WireError;
-use crate::config::{Config, PubsubDefault, Secret};
+use crate::WireError;
 
 /// Leaves room for comments.
 const FILE_BYTES_MAX: u64 = 4 * USERS_BYTES_MAX as u64;
@@ -56,7 +56,8 @@ impl UserFile {
     }
 
     /// For CONFIG REWRITE: the `user` lines for the node's own file, and the record of what its next start will read.
-    pub(crate) fn into_directives(mut self, config: &Config) -> Result<(Vec<u8>, FileRecord), FileError> {
+    #[doc(hidden)]
+    pub fn into_directives(mut self, config: &Config) -> Result<(Vec<u8>, FileRecord), FileError> {
         let elsewhere = Self::of_directives(&config.unwritable_users, config.acl_pubsub_default)?;
         for (name, rules) in &elsewhere.users {
             if self.users.remove(name).as_ref() != Some(rules) {

@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
+use kvorum_config::PubsubDefault;
+use kvorum_protocol::OwnedArgs;
+
 use super::{Permissions, User, UserFile};
-use crate::command::table;
-use crate::config::PubsubDefault;
-use crate::protocol::OwnedArgs;
+use crate::table;
 
 const CHANNEL_DEFAULTS: [PubsubDefault; 2] = [PubsubDefault::Resetchannels, PubsubDefault::Allchannels];
 const PASSWORD: &str = "never-to-be-shown";
 
 /// Takes each line as one word of ACL SETUSER, and returns whether the rules are valid. The user must be the same on
 /// a node that reads the stored rules, and no error may show a password that stands among the words.
-pub(crate) fn check_rules(input: &[u8]) -> bool {
+pub fn check_rules(input: &[u8]) -> bool {
     let words: Vec<&[u8]> = input.split(|byte| *byte == b'\n').collect();
     let channels = CHANNEL_DEFAULTS[input.len() % CHANNEL_DEFAULTS.len()];
 
@@ -30,7 +31,7 @@ pub(crate) fn check_rules(input: &[u8]) -> bool {
 }
 
 /// Takes the input as an ACL file, and returns whether the file is valid. Its users must survive ACL SAVE and ACL LOAD.
-pub(crate) fn check_file(input: &[u8]) -> bool {
+pub fn check_file(input: &[u8]) -> bool {
     let Ok(file) = UserFile::parse(input, Path::new("input"), PubsubDefault::Resetchannels) else { return false };
     let users = file.users.iter().map(|(name, rules)| (&name[..], User::from_rules(rules).expect("they were printed")));
     check_saved(&users.collect::<Vec<_>>());
@@ -67,6 +68,6 @@ fn rules_and_files_with_any_one_byte_changed_are_read_or_refused() {
             changes.map(|(at, byte)| check(&[&input[..at], &[byte], &input[at + 1..]].concat())).collect();
         assert!(valid.contains(&true) && valid.contains(&false));
     };
-    check_changes(include_bytes!("../../tests/fuzz/corpus/acl/rules"), check_rules);
-    check_changes(include_bytes!("../../tests/fuzz/corpus/acl/file"), check_file);
+    check_changes(include_bytes!("../../../../tests/fuzz/corpus/acl/rules"), check_rules);
+    check_changes(include_bytes!("../../../../tests/fuzz/corpus/acl/file"), check_file);
 }

@@ -25,16 +25,13 @@ mod selector;
 mod start;
 mod user;
 
-pub use commands::category_named;
-pub(crate) use commands::{check_level, is_command};
-pub(crate) use databases::{DatabaseSet, database_selected_by};
+pub use commands::{category_named, check_level, is_command};
+pub use databases::{DatabaseSet, database_selected_by};
 pub use error::{FileError, RuleError};
 pub use file::{UserFile, user_line};
 #[cfg(fuzzing)]
-pub(crate) use fuzzing::{check_file, check_rules};
+pub use fuzzing::{check_file, check_rules};
 pub use permissions::Permissions;
-pub(crate) use selector::PrefixAccess;
-pub use selector::Selector;
-pub(crate) use start::GivenUsers;
-pub(crate) use user::split_words;
-pub use user::{DEFAULT_USER, User, check_name, hex};
+pub use selector::{PrefixAccess, Selector};
+pub use start::GivenUsers;
+pub use user::{DEFAULT_USER, User, check_name, hex, split_words};

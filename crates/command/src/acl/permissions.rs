@@ -3,13 +3,13 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use kvorum_protocol::Args;
+use kvorum_topology::UserRules;
 
 use super::databases::{DatabaseSet, database_selected_by};
 use super::selector::{PrefixAccess, Selector};
 use super::user::User;
-use crate::cluster::UserRules;
-use crate::command::{AclError, Denial, DenialReason, Flag, GLOB_STEPS_MAX, Row, SubscriptionKind, sort_lookup_option};
-use crate::protocol::Args;
+use crate::{AclError, Denial, DenialReason, Flag, GLOB_STEPS_MAX, Row, SubscriptionKind, sort_lookup_option};
 
 #[derive(Debug, Default)]
 pub struct Permissions {
@@ -59,12 +59,14 @@ impl Permissions {
 
     /// Checks a request that `table::resolve` has accepted. One selector has to allow all of it.
     #[inline]
-    pub(crate) fn check_in(&self, database: u8, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
+    #[doc(hidden)]
+    pub fn check_in(&self, database: u8, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
         if self.is_unrestricted { Ok(()) } else { self.check_selectors(database, row, args) }
     }
 
     /// Checks a transaction that begins in `database`. Each SELECT holds for the commands behind it.
-    pub(crate) fn check_sequence<'a>(
+    #[doc(hidden)]
+    pub fn check_sequence<'a>(
         &self,
         mut database: u8,
         requests: impl Iterator<Item = (&'static Row, Args<'a>)>,
@@ -78,7 +80,8 @@ impl Permissions {
 
     /// Checks a request that reaches every key with one of these prefixes. § One selector has to allow the command and
     /// all the keys, because even a count of matches reveals something about each of them.
-    pub(crate) fn check_prefixes(
+    #[doc(hidden)]
+    pub fn check_prefixes(
         &self,
         (row, args): (&Row, &Args<'_>),
         prefixes: &[Bytes],
@@ -96,7 +99,8 @@ impl Permissions {
     }
 
     /// Whether the command may read a key that it has found but does not name.
-    pub(crate) fn allows_reading(&self, (row, args): (&Row, &Args<'_>), database: u8, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn allows_reading(&self, (row, args): (&Row, &Args<'_>), database: u8, key: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         let mut selectors =
             self.selectors_for(DatabaseSet::of(database)).filter(|selector| selector.commands.allows(row, args));
@@ -109,13 +113,15 @@ impl Permissions {
     }
 
     /// Whether a key pattern grants read access to this key in all these databases, whatever the commands.
-    pub(crate) fn reads_key(&self, databases: DatabaseSet, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn reads_key(&self, databases: DatabaseSet, key: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         self.selectors_for(databases).any(|selector| selector.reads_key(key, &mut steps))
     }
 
     /// Whether a key pattern grants read access to every key with this prefix.
-    pub(crate) fn reads_prefix(&self, databases: DatabaseSet, prefix: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn reads_prefix(&self, databases: DatabaseSet, prefix: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         self.selectors_for(databases).any(|selector| selector.covers_prefix(prefix, PrefixAccess::Read, &mut steps))
     }

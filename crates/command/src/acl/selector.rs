@@ -1,11 +1,12 @@
 //! A selector: commands, key patterns, channel patterns and databases that are allowed together.
 
+use kvorum_config::PubsubDefault;
+use kvorum_protocol::Args;
+
 use super::commands::CommandRules;
 use super::databases::{DatabaseRule, DatabaseSet};
 use super::error::Mistake;
-use crate::command::{DenialReason, KeyFlag, NodeCommand, PubsubCommand, Row, Run, SubscriptionKind, glob_matches};
-use crate::config::PubsubDefault;
-use crate::protocol::Args;
+use crate::{DenialReason, KeyFlag, NodeCommand, PubsubCommand, Row, Run, SubscriptionKind, glob_matches};
 
 /// The bits of a key pattern's access.
 const READ: u8 = 1;
@@ -27,7 +28,7 @@ struct KeyPattern {
 
 /// What a command does to all keys of a search index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PrefixAccess {
+pub enum PrefixAccess {
     Read,
     ReadWrite,
 }
@@ -88,7 +89,8 @@ impl Selector {
     }
 
     /// `None` for `alldbs`.
-    pub(crate) fn database_rule(&self) -> Option<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn database_rule(&self) -> Option<Vec<u8>> {
         self.databases.text()
     }
 

@@ -3,14 +3,15 @@
 //! § A user or password that the operator has taken out stops working, as in Redis, or the start is refused. A missing
 //! line may also be an accident, so it never opens the default user or widens its permissions.
 
+use kvorum_config::Config;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{NodeId, StoredUsers, UserEdits};
+
 use super::error::FileError;
 use super::file::UserFile;
 use super::user::{DEFAULT_USER, User};
-use crate::cluster::{NodeId, StoredUsers, UserEdits};
-use crate::collections::CollectTree;
-use crate::config::Config;
 
-pub(crate) struct GivenUsers<'a> {
+pub struct GivenUsers<'a> {
     /// Empty if the node is given no users.
     pub file: &'a UserFile,
     pub config: &'a Config,

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
+use kvorum_config::PubsubDefault;
+use kvorum_topology::UserRules;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq};
 
 use super::error::{Mistake, NAME_BYTES_MAX, RULE_COUNT_MAX, RULES_BYTES_MAX, RuleError};
 use super::selector::{Selector, has_separator};
-use crate::cluster::UserRules;
-use crate::command::WireError;
-use crate::config::PubsubDefault;
+use crate::WireError;
 
 /// The user that a connection has before AUTH.
 pub const DEFAULT_USER: &[u8] = b"default";
@@ -84,7 +84,8 @@ impl User {
     }
 
     /// The user with this password alone, or with `nopass` if it is empty. Redis's `requirepass` does the same.
-    pub(crate) fn with_only_password(mut self, password: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn with_only_password(mut self, password: &[u8]) -> Self {
         (self.is_nopass, self.passwords) = (true, Vec::new());
         if !password.is_empty() {
             self.add_password(password);

@@ -5,18 +5,18 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
+use kvorum_keyspace::rdb::{self, Version};
+use kvorum_keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, SlotState, Time};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::LATEST_LEVEL;
 
-use super::allocator::Measurement;
 use super::requests::{REQUESTS, VALUES, choices, expand};
-use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
-use crate::command::op::{self, Op};
-use crate::command::spec::SLACK_BYTES;
-use crate::command::{Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
-use crate::keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, SlotState, Time};
-use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::rdb::{self, Version};
-use crate::slot::{KeySlot, Slot};
+use crate::bound_check::Measurement;
+use crate::op::{self, Op};
+use crate::spec::SLACK_BYTES;
+use crate::{Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// An exact bound may be this many times the real peak, beside this allowance.

@@ -9,7 +9,7 @@
 //! | `<@name>`, `<compressed>` | the key's payload of DUMP, or that of a long compressed string |
 //! | `%`, `;` | `#` itself, and the end of a request |
 
-use crate::keyspace::Dice;
+use kvorum_keyspace::Dice;
 
 /// A few megabytes for each type, so that a copy of one is well above the slack of a bound.
 pub const VALUES: &[(&str, &[&str])] = &[

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::errors::general::WireError;
+use crate::errors::general::WireError;
 
 /// How much of a name or key a denial keeps.
 const KEPT_BYTES_MAX: usize = 1024;

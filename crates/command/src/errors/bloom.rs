@@ -1,6 +1,6 @@
 //! The error replies of the Bloom filter commands. As in Redis, some have no error code.
 
-use crate::keyspace::types::bloom::{FILTER_BYTES_MAX, LAYER_COUNT_MAX};
+use kvorum_keyspace::types::bloom::{FILTER_BYTES_MAX, LAYER_COUNT_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BloomError {

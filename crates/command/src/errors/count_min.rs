@@ -1,6 +1,6 @@
 //! The error replies of the count-min sketch commands. As in Redis, they start with `CMS:` in place of an error code.
 
-use crate::keyspace::types::count_min::{DEPTH_MAX, SKETCH_BYTES_MAX};
+use kvorum_keyspace::types::count_min::{DEPTH_MAX, SKETCH_BYTES_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CountMinError {

@@ -1,6 +1,6 @@
 //! The error replies of the cuckoo filter commands. As in Redis, most have no error code.
 
-use crate::keyspace::types::cuckoo::{FILTER_BYTES_MAX, LAYER_COUNT_MAX};
+use kvorum_keyspace::types::cuckoo::{FILTER_BYTES_MAX, LAYER_COUNT_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CuckooError {

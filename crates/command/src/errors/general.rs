@@ -2,20 +2,21 @@
 //!
 //! `Display` gives the line without its leading `-` and without the line end.
 
-use crate::cluster::NodeId;
-use crate::command::errors::acl::AclError;
-use crate::command::errors::label::LabelError;
-use crate::command::errors::t_digest::TDigestError;
-use crate::command::errors::top_k::TopKError;
-use crate::command::errors::tracking::TrackingError;
-use crate::command::errors::{
+use kvorum_keyspace::rdb::DumpError;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Reply, byte_char};
+use kvorum_topology::NodeId;
+
+use crate::errors::acl::AclError;
+use crate::errors::label::LabelError;
+use crate::errors::t_digest::TDigestError;
+use crate::errors::top_k::TopKError;
+use crate::errors::tracking::TrackingError;
+use crate::errors::{
     BloomError, CountMinError, CuckooError, EvalError, FilterError, FunctionError, GeoError, HashError,
     HyperLogLogError, IndexError, JsonError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError,
     StringError, TimeSeriesError, TransactionError,
 };
-use crate::protocol::{Args, Reply, byte_char};
-use crate::rdb::DumpError;
-use crate::slot::KeySlot;
 
 /// An error reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -520,8 +521,9 @@ fn printable(bytes: &[u8], length_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn unknown(words: &[&[u8]]) -> String {
         unknown_error(words).to_string()

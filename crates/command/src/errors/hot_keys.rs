@@ -1,7 +1,7 @@
 //! The error replies of HOTKEYS.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum HotKeysError {
+pub enum HotKeysError {
     #[error("ERR hotkey tracking session already in progress")]
     Started,
     #[error("ERR hotkey tracking session in progress, stop tracking first")]

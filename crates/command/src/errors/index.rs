@@ -1,7 +1,7 @@
 //! The error replies of FT.* that concern the cluster or the node. Those about a definition or a query are in
 //! `search/error.rs`. The texts without a code are Redis's.
 
-use crate::cluster::{ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX};
+use kvorum_topology::{ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {

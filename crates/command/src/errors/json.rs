@@ -1,6 +1,6 @@
 //! The error replies of the JSON commands.
 
-use crate::keyspace::types::json::TextError;
+use kvorum_keyspace::types::json::TextError;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {

@@ -1,6 +1,6 @@
 //! The error replies of the t-digest commands.
 
-use crate::keyspace::types::t_digest::COMPRESSION_MAX;
+use kvorum_keyspace::types::t_digest::COMPRESSION_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TDigestError {

@@ -1,6 +1,6 @@
 //! The error replies of the top-k commands. As in Redis, most have no error code.
 
-use crate::keyspace::types::top_k::{CELL_COUNT_MAX, DEPTH_MAX, K_MAX};
+use kvorum_keyspace::types::top_k::{CELL_COUNT_MAX, DEPTH_MAX, K_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopKError {

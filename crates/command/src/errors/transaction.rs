@@ -1,6 +1,6 @@
 //! Error replies about transactions, and about running scripts.
 
-use crate::command::errors::WireError;
+use crate::errors::WireError;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {

@@ -1,6 +1,6 @@
 //! The error replies of the vector set commands.
 
-use crate::keyspace::types::vector_set::WEIGHT_COUNT_MAX;
+use kvorum_keyspace::types::vector_set::WEIGHT_COUNT_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VectorSetError {

@@ -24,7 +24,7 @@ mod top_k;
 mod vector_set;
 mod zset;
 
-use crate::command::spec::{Applier, Duration, Family, OpCode};
+use crate::spec::{Applier, Duration, Family, OpCode};
 
 pub use bitmap::bitfield_offsets;
 pub(crate) use bloom::reserved_bytes;
@@ -34,7 +34,7 @@ pub(crate) use dump::restored_collection;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;
-pub(crate) use hyperloglog::hyperloglog_registers;
+pub use hyperloglog::hyperloglog_registers;
 #[cfg(fuzzing)]
 pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
@@ -42,13 +42,13 @@ pub use sort::lookup_option as sort_lookup_option;
 pub(crate) use string::set_returns_old_value;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 #[cfg(fuzzing)]
-pub(crate) use time_series::check_label_filter;
+pub use time_series::check_label_filter;
 pub(super) use time_series::revision_bytes;
-pub(crate) use time_series::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub use time_series::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use top_k::top_k_bytes;
-pub(crate) use vector_set::VectorGraphs;
+pub use vector_set::VectorGraphs;
 #[cfg(fuzzing)]
-pub(crate) use vector_set::check_vector_filter;
+pub use vector_set::check_vector_filter;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,

@@ -1,13 +1,14 @@
 //! `COMMAND` in all its forms, answered from the table alone. `COMMAND DOCS` is in `docs.rs`.
 
-use crate::command::errors::WireError;
-use crate::command::introspection::docs::{self, reply_words};
-use crate::command::modules::is_in_module;
-use crate::command::names::CommandNames;
-use crate::command::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
-use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, NodeCommand, Row, Run};
-use crate::command::table;
-use crate::protocol::{Args, Reply};
+use kvorum_protocol::{Args, Reply};
+
+use crate::errors::WireError;
+use crate::introspection::docs::{self, reply_words};
+use crate::modules::is_in_module;
+use crate::names::CommandNames;
+use crate::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
+use crate::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, NodeCommand, Row, Run};
+use crate::table;
 
 /// A request that names commands over and over gets null for those beyond this many bytes of reply.
 const INFO_BYTES_MAX: usize = 1 << 20;
@@ -18,7 +19,7 @@ pub fn reply(which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
 }
 
 /// Like [`reply`], on a node that may have renamed commands.
-pub(crate) fn reply_with(commands: &CommandNames, which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
+pub fn reply_with(commands: &CommandNames, which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
     match which {
         CommandCommand::All => reply_all(commands, reply),
         CommandCommand::Count => reply.integer(commands.rows().count() as i64),

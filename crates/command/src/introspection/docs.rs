@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::names::CommandNames;
-use crate::command::spec::{Argument, ArgumentType, Row};
-use crate::protocol::{Args, Reply};
+use kvorum_protocol::{Args, Reply};
+
+use crate::names::CommandNames;
+use crate::spec::{Argument, ArgumentType, Row};
 
 /// Documents the named commands, each once and unknown ones left out, or all.
 pub(super) fn reply(commands: &CommandNames, args: &Args<'_>, reply: &mut Reply) {

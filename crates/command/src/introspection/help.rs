@@ -1,8 +1,9 @@
 //! `X HELP`, derived from the table.
 
-use crate::command::spec::Row;
-use crate::command::table;
-use crate::protocol::{Args, Reply};
+use kvorum_protocol::{Args, Reply};
+
+use crate::spec::Row;
+use crate::table;
 
 /// Answers the `HELP` of the command that `args[0]` names.
 pub fn reply(args: &Args<'_>, reply: &mut Reply) {

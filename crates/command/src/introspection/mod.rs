@@ -4,6 +4,5 @@ mod command;
 mod docs;
 mod help;
 
-pub use command::reply as command_reply;
-pub(crate) use command::reply_with as command_reply_with;
+pub use command::{reply as command_reply, reply_with as command_reply_with};
 pub use help::reply as help_reply;

@@ -1,14 +1,14 @@
 //! Compares ops that are applied in runs with the same ops applied one by one.
 
 use bytes::{Bytes, BytesMut};
+use kvorum_keyspace::{Change, Dice, HashSecret, SlotState};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Protocol};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::LATEST_LEVEL;
 
 use super::*;
-use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
-use crate::command::op;
-use crate::keyspace::{Change, Dice, HashSecret, SlotState};
-use crate::protocol::{OwnedArgs, Protocol};
-use crate::slot::KeySlot;
+use crate::op;
 
 /// All that can be observed of an applied entry.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 //! No method panics on too few words, so a command's function is safe on any request and on any logged op.
 
 use bytes::Bytes;
+use kvorum_keyspace::Value;
+use kvorum_protocol::{Args, OwnedArgs};
 
-use crate::command::errors::WireError;
-use crate::command::parse::number::integer_argument;
-use crate::keyspace::Value;
-use crate::protocol::{Args, OwnedArgs};
+use crate::errors::WireError;
+use crate::parse::number::integer_argument;
 
 /// A value at least this long shares its log entry's memory instead of being copied under the bucket's lock. A whole
 /// batch of small ops is no longer than this, so a shared value pins at most about twice its own size.
@@ -33,51 +33,57 @@ pub struct Keyword {
 
 impl<'a> Argv<'a> {
     /// The arguments of a client's request.
+    #[doc(hidden)]
     pub fn of_request(words: Args<'a>) -> Self {
         Self { words, next: 1, body: None }
     }
 
     /// The arguments of a logged op; `words` lie in `body` and lack the command's name.
-    pub fn of_logged(words: Args<'a>, body: &'a Bytes) -> Self {
+    pub(crate) fn of_logged(words: Args<'a>, body: &'a Bytes) -> Self {
         Self { words, next: 0, body: Some(body) }
     }
 
     /// The arguments that [`Self::to_owned_words`] has copied.
+    #[doc(hidden)]
     pub fn of_words(words: Args<'a>) -> Self {
         Self { words, next: 0, body: None }
     }
 
     /// A copy of the remaining words.
-    pub fn to_owned_words(&self) -> OwnedArgs {
+    pub(crate) fn to_owned_words(&self) -> OwnedArgs {
         OwnedArgs::from_words(&self.clone().collect::<Vec<_>>())
     }
 
     /// Skips the subcommand's word if `row_name` has one, as `object|freq` does.
     #[inline]
-    pub fn behind_subcommand(self, row_name: &str) -> Self {
+    pub(crate) fn behind_subcommand(self, row_name: &str) -> Self {
         Self { next: self.next + usize::from(row_name.as_bytes().contains(&b'|')), ..self }
     }
 
+    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The next word; a syntax error if there is none.
+    #[doc(hidden)]
     pub fn word(&mut self) -> Result<&'a [u8], WireError> {
         self.next().ok_or(WireError::Syntax)
     }
 
+    #[doc(hidden)]
     pub fn integer(&mut self) -> Result<i64, WireError> {
         integer_argument(self.word()?)
     }
 
     /// The next word as a value to store.
-    pub fn value(&mut self) -> Result<Value<'a>, WireError> {
+    pub(crate) fn value(&mut self) -> Result<Value<'a>, WireError> {
         let word = self.word()?;
         Ok(self.body.map_or(Value::Slice(word), |body| stored_value(body, word)))
     }
 
     /// The next word as a keyword; `None` at the end.
+    #[doc(hidden)]
     pub fn keyword(&mut self) -> Option<Keyword> {
         self.next().map(Keyword::new)
     }
@@ -107,6 +113,7 @@ impl ExactSizeIterator for Argv<'_> {}
 
 impl Keyword {
     /// A word that is too long to be a keyword becomes the empty one, which matches none.
+    #[doc(hidden)]
     pub fn new(word: &[u8]) -> Self {
         let mut bytes = [0; KEYWORD_BYTES_MAX];
         let Some(start) = bytes.get_mut(..word.len()) else { return Self { bytes, len: 0 } };
@@ -115,6 +122,7 @@ impl Keyword {
         Self { bytes, len: word.len() }
     }
 
+    #[doc(hidden)]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }

@@ -1,8 +1,8 @@
 //! Doubles as Redis reads them, which is as C's `strtod` does: decimal or hexadecimal digits with an optional sign,
 //! point and exponent, or `inf` or `infinity` in any case. No function here returns NaN. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::float80::Float80;
+use crate::errors::WireError;
+use crate::parse::float80::Float80;
 
 /// An argument that must be a double.
 pub fn double_argument(text: &[u8]) -> Result<f64, WireError> {

@@ -1,8 +1,9 @@
 //! Expire times as commands give them: in seconds or milliseconds, from now or from the Unix epoch.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::number::integer_argument;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::number::integer_argument;
 
 /// What a time argument counts, and from where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@
 //! be minutes, on a thread that serves groups: so steps are counted, and matching ends with an error when they are used
 //! up.
 
-use crate::command::errors::WireError;
+use crate::errors::WireError;
 
 /// What one string may take: some tens of milliseconds, and enough for the longest key with a short pattern.
 pub const STEPS_MAX: usize = 1 << 25;

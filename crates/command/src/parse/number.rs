@@ -1,8 +1,9 @@
 //! Arguments that are integers. Hot path.
 
-use crate::command::errors::WireError;
-use crate::keyspace::DATABASE_COUNT;
-pub use crate::protocol::{IntegerText, parse_integer};
+use kvorum_keyspace::DATABASE_COUNT;
+pub use kvorum_protocol::{IntegerText, parse_integer};
+
+use crate::errors::WireError;
 
 /// An argument that must be an integer.
 pub fn integer_argument(text: &[u8]) -> Result<i64, WireError> {

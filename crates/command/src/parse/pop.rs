@@ -2,9 +2,9 @@
 
 use std::iter::Take;
 
-use crate::command::errors::WireError;
-use crate::command::parse::argv::{Argv, Keyword};
-use crate::command::parse::number::parse_integer;
+use crate::errors::WireError;
+use crate::parse::argv::{Argv, Keyword};
+use crate::parse::number::parse_integer;
 
 /// `numkeys key... end [COUNT count]`, as LMPOP and ZMPOP take it.
 ///

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::command::errors::WireError;
-use crate::command::parse::argv::Argv;
+use crate::errors::WireError;
+use crate::parse::argv::Argv;
 
 /// A start and a stop index. Both are included in the range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,15 +17,15 @@
 //! § Applying an op needs no clock: its times are absolute, or relative to the entry's stamp.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_keyspace::{Bucket, Entry, Event, Patch, Value};
+pub use kvorum_protocol::STRING_BYTES_MAX;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
+use kvorum_protocol::{ArgRange, Args, Reply};
+use kvorum_runtime::clock::Timestamp;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::stored_value;
-use crate::keyspace::{Bucket, Entry, Event, Patch, Value};
-pub use crate::protocol::STRING_BYTES_MAX;
-use crate::protocol::{ArgRange, Args, Reply};
-use crate::slot::{KEY_SLOT_COUNT, KeySlot};
+use crate::errors::WireError;
+use crate::parse::stored_value;
 
 /// Bytes before an op's body.
 pub const HEADER_BYTES: usize = 8;
@@ -90,11 +90,14 @@ impl OpCode {
     /// Evicts a key if it has an expiry.
     pub const EVICT_VOLATILE: Self = Self(38);
     /// Like `EXPIRE_DUE` for one key, but removes only one step of a hash's due fields.
-    pub(crate) const EXPIRE_STEP: Self = Self(300);
+    #[doc(hidden)]
+    pub const EXPIRE_STEP: Self = Self(300);
     /// A step in following a Redis. Group-wide: see `group/state_machine/following.rs`.
-    pub(crate) const FOLLOW: Self = Self(400);
+    #[doc(hidden)]
+    pub const FOLLOW: Self = Self(400);
     /// Stands ahead of a source's ops in its standby's log. Group-wide: see `group/state_machine/standby_ops.rs`.
-    pub(crate) const REPLAY: Self = Self(899);
+    #[doc(hidden)]
+    pub const REPLAY: Self = Self(899);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -122,7 +125,8 @@ impl OpCode {
     }
 
     /// Ops that only remove what is due.
-    pub(crate) fn is_expiry(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_expiry(self) -> bool {
         matches!(self, Self::EXPIRE_DUE | Self::EXPIRE_STEP)
     }
 }

@@ -4,14 +4,14 @@
 //! keyspace again, so its wait needs no lease, and it cannot see a write that follows it in its pipeline.
 
 use bytes::Bytes;
+use kvorum_keyspace::{Bucket, Entry, Place, SPILLED_BYTES_MAX, Time};
+use kvorum_protocol::{OwnedArgs, Reply};
 
-use crate::command::parse::Argv;
-use crate::command::spec::job::Job;
-use crate::command::spec::read_view::{Db, ViewFn};
-use crate::keyspace::{Bucket, Entry, Place, SPILLED_BYTES_MAX, Time};
-use crate::protocol::{OwnedArgs, Reply};
+use crate::parse::Argv;
+use crate::spec::job::Job;
+use crate::spec::read_view::{Db, ViewFn};
 
-pub(crate) struct ColdRead {
+pub struct ColdRead {
     function: ViewFn,
     words: OwnedArgs,
     time: Time,

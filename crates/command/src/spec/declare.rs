@@ -35,15 +35,16 @@
 //! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has
 //! a line in its family's `docs.txt` (see `docs.rs`).
 
-use crate::command::spec::codec::OpCode;
-use crate::command::spec::docs::DocsLine;
-use crate::command::spec::flags::{Category, Flag, Tip};
-use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
-use crate::command::spec::peak::Growth;
-use crate::command::spec::read_view::ViewFn;
-use crate::command::spec::row::{CheckFn, Row, Run, RunApplier, WriteFn};
-use crate::command::spec::work::Work;
-use crate::protocol::Args;
+use kvorum_protocol::Args;
+
+use crate::spec::codec::OpCode;
+use crate::spec::docs::DocsLine;
+use crate::spec::flags::{Category, Flag, Tip};
+use crate::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+use crate::spec::peak::Growth;
+use crate::spec::read_view::ViewFn;
+use crate::spec::row::{CheckFn, Row, Run, RunApplier, WriteFn};
+use crate::spec::work::Work;
 
 /// A family of commands: its `docs.txt`, and the [`commands!`] blocks of its files.
 #[derive(Debug)]
@@ -74,8 +75,8 @@ pub struct Declaration {
 /// Defines `pub fn commands() -> Vec<Declaration>`; the top of this file has the form.
 macro_rules! commands {
     ($categories:tt $($name:literal $arity:literal [$($flag:ident)*] $($clause:ident $details:tt)*;)*) => {
-        pub fn commands() -> Vec<$crate::command::spec::Declaration> {
-            use $crate::command::spec::{self, clause};
+        pub fn commands() -> Vec<$crate::spec::Declaration> {
+            use $crate::spec::{self, clause};
             vec![$({
                 let line = spec::Declaration::new($name, $arity, &[$(spec::Flag::$flag),*]);
                 let line = clause!(line $name acl $categories);
@@ -121,7 +122,7 @@ macro_rules! clause {
     };
     ($line:ident $name:literal read($function:path)) => {
         $line.view($function).run(spec::Run::Read(|args, bucket, time, reply| {
-            let args = $crate::command::parse::Argv::of_request(*args).behind_subcommand($name);
+            let args = $crate::parse::Argv::of_request(*args).behind_subcommand($name);
             spec::Db::new(bucket, time).answer($function, args, reply)
         }))
     };

@@ -11,7 +11,7 @@
 //!
 //! A fourth field, if there is one, is a note on the command's first key specification.
 
-use crate::command::spec::syntax::{self, Argument};
+use crate::spec::syntax::{self, Argument};
 
 /// The documentation of one command.
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +39,7 @@ impl Docs {
             "0.3.0" => 3,
             "0.4.0" => 4,
             "0.5.0" => 5,
-            _ => crate::cluster::LATEST_LEVEL,
+            _ => kvorum_topology::LATEST_LEVEL,
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Work that a read leaves for later, because it is too long to do under a bucket's lock.
 
-use crate::command::spec::cold_read::ColdRead;
-use crate::command::spec::replies::{check_reply_size, check_scratch, reply_or_error};
-use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
-use crate::protocol::Reply;
+use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use kvorum_protocol::Reply;
+
+use crate::spec::cold_read::ColdRead;
+use crate::spec::replies::{check_reply_size, check_scratch, reply_or_error};
 
 /// § At most this many bytes are read or copied in one go under a bucket's lock.
 pub const LOCKED_BYTES_MAX: usize = 256 << 10;
@@ -29,7 +30,8 @@ impl Job {
     }
 
     /// For a caller that can await the disk, instead of having [`Self::run`] sleep on it.
-    pub(crate) fn cold_read(&mut self) -> Option<&mut ColdRead> {
+    #[doc(hidden)]
+    pub fn cold_read(&mut self) -> Option<&mut ColdRead> {
         if let Work::Cold(read) = &mut self.0 { Some(read) } else { None }
     }
 

@@ -5,8 +5,9 @@
 use std::iter::StepBy;
 use std::ops::Range;
 
-use crate::command::parse::parse_integer;
-use crate::protocol::Args;
+use kvorum_protocol::Args;
+
+use crate::parse::parse_integer;
 
 /// Indexes of words, ascending.
 pub type Positions = StepBy<Range<usize>>;
@@ -207,8 +208,9 @@ impl KeyFlag {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn keys(begin: KeyBegin, find: KeyFind, request: &str) -> Option<String> {
         let words: Vec<&str> = request.split(' ').collect();

@@ -34,13 +34,13 @@ pub use docs::{DocsLine, Group};
 pub use flags::{Category, Flag, Tip};
 pub use job::{Job, LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
-pub use node_command::{AclCommand, FunctionCommand, HotKeysCommand, ScriptCommand};
 pub use node_command::{
-    ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
-    LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SearchCommand, SlowlogCommand,
-    TransactionCommand,
+    AclCommand, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand,
+    ConfigCommand, FunctionCommand, HotKeysCommand, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand,
+    ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, TransactionCommand,
 };
-pub(crate) use peak::{Growth, Peak, PeakFn, SLACK_BYTES, UNBOUNDED};
+pub use peak::Peak;
+pub(crate) use peak::{Growth, PeakFn, SLACK_BYTES, UNBOUNDED};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub(crate) use read_view::EDIT_COPY_BYTES;
 pub use read_view::{Db, ReadOutcome, ViewFn};
@@ -51,7 +51,8 @@ pub(crate) use row::RunApplier;
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use sample::{Sample, reply_element};
 pub use scan::Scan;
-pub(crate) use sizing::{Effects, Precision, Size, Sizing};
+pub use sizing::{Effects, Precision};
+pub(crate) use sizing::{Size, Sizing};
 pub use syntax::{Argument, ArgumentType};
 pub use wait::Wait;
 pub use write_view::{DbMut, Expiry, Occasion};

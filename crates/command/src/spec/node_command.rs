@@ -1,7 +1,7 @@
 //! The commands that are answered by the server layer, as closed enums: the server matches them without reading names
 //! again.
 
-use crate::command::spec::pubsub_command::{ChannelKind, PubsubCommand};
+use crate::spec::pubsub_command::{ChannelKind, PubsubCommand};
 
 /// Everything the server layer answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,8 @@
 //! A bound leaves out the copies that a snapshot in progress causes. Only the leader builds a whole reply, and takes
 //! a grant for that by `command/listing.rs`.
 
-use crate::command::parse::Argv;
-use crate::command::spec::sizing::Sizing;
+use crate::parse::Argv;
+use crate::spec::sizing::Sizing;
 
 /// What any write may need for a moment: new tree nodes, a larger table for its bucket, a change of encoding, or a
 /// piece of a string.
@@ -33,7 +33,7 @@ pub(crate) type PeakFn = fn(Argv<'_>, &mut Sizing<'_>) -> Option<Peak>;
 
 /// Upper bounds of the memory of one op, or of several ops that are applied in turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Peak {
+pub struct Peak {
     /// Allocated, and still in use afterwards.
     pub kept_bytes: u64,
     /// Allocated beside those, and freed before the op ends.
@@ -58,12 +58,12 @@ impl Peak {
         Self::default().and_working(bytes)
     }
 
-    pub fn and_working(self, bytes: u64) -> Self {
+    pub(crate) fn and_working(self, bytes: u64) -> Self {
         Self { working_bytes: self.working_bytes.saturating_add(bytes).min(UNBOUNDED), ..self }
     }
 
     /// Two parts of one op, which may hold their working memory at the same time.
-    pub fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         Self { working_bytes: self.working_bytes, ..self.then(other) }.and_working(other.working_bytes)
     }
 

@@ -5,18 +5,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use smallvec::SmallVec;
-
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::cold_read::ColdRead;
-use crate::command::spec::job::{Job, LOCKED_BYTES_MAX};
-use crate::command::spec::replies::reply_or_error;
-use crate::command::spec::wait::Wait;
-use crate::keyspace::{
+use kvorum_keyspace::{
     Bucket, Collection, CollectionType, Dice, Entry, FIELD_REMOVAL_BYTES, Lookup, ReadBuckets, Time, Value,
 };
-use crate::protocol::{OwnedArgs, Reply};
+use kvorum_protocol::{OwnedArgs, Reply};
+use smallvec::SmallVec;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::cold_read::ColdRead;
+use crate::spec::job::{Job, LOCKED_BYTES_MAX};
+use crate::spec::replies::reply_or_error;
+use crate::spec::wait::Wait;
 
 /// What one change to a clone of a collection may copy.
 pub(crate) const EDIT_COPY_BYTES: usize = 4 << 10;

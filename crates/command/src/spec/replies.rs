@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use crate::command::errors::WireError;
-use crate::keyspace::Value;
-use crate::protocol::{REPLY_BYTES_MAX, Reply};
+use kvorum_keyspace::Value;
+use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
+
+use crate::errors::WireError;
 
 /// Runs a command's function. If it fails, the error replaces whatever it has written to `reply`.
 pub fn reply_or_error(reply: &mut Reply, function: impl FnOnce(&mut Reply) -> Result<(), WireError>) {

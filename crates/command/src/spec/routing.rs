@@ -1,11 +1,12 @@
 //! Finds the keys of a request by its row, and their key slots. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::codec::KEY_BYTES_MAX;
-use crate::command::spec::row::Row;
-use crate::protocol::Args;
-use crate::slot::KeySlot;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::codec::KEY_BYTES_MAX;
+use crate::spec::row::Row;
 
 /// The indexes of the keys with fixed positions, ascending. [`keys_of`] also finds keys behind a count or a keyword.
 pub fn key_positions(row: &Row, word_count: usize) -> impl Iterator<Item = usize> + use<> {

@@ -2,20 +2,21 @@
 //!
 //! Rows are declared in `families/`, in the form of `declare.rs`, and looked up in `table.rs`.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::codec::{Apply, DamagedBody, OpCode, OpReader, OpWriter, plan_arguments};
-use crate::command::spec::docs::Docs;
-use crate::command::spec::flags::{Category, Flag};
-use crate::command::spec::keys::{KeyRange, KeySpec};
-use crate::command::spec::node_command::NodeCommand;
-use crate::command::spec::peak::Growth;
-use crate::command::spec::read_view::{ReadOutcome, ViewFn};
-use crate::command::spec::work::Work;
-use crate::command::spec::write_view::DbMut;
-use crate::keyspace::{Bucket, Time};
-use crate::protocol::{Args, Reply};
+use kvorum_keyspace::{Bucket, Time};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::codec::{Apply, DamagedBody, OpCode, OpReader, OpWriter, plan_arguments};
+use crate::spec::docs::Docs;
+use crate::spec::flags::{Category, Flag};
+use crate::spec::keys::{KeyRange, KeySpec};
+use crate::spec::node_command::NodeCommand;
+use crate::spec::peak::Growth;
+use crate::spec::read_view::{ReadOutcome, ViewFn};
+use crate::spec::work::Work;
+use crate::spec::write_view::DbMut;
 
 /// One command, one container (`OBJECT`) or one subcommand (`OBJECT ENCODING`).
 #[derive(Debug)]
@@ -43,11 +44,13 @@ pub struct Row {
     /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
     pub check_reach: Option<CheckFn>,
     /// The command may use keys that a time series among its keys is linked to by a compaction rule.
-    pub(crate) follows_links: bool,
+    #[doc(hidden)]
+    pub follows_links: bool,
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,
-    pub(crate) work: Work,
+    #[doc(hidden)]
+    pub work: Work,
 }
 
 /// How a command is carried out.
@@ -125,7 +128,8 @@ impl Run {
 
 impl Row {
     /// DEL and UNLINK. § They empty a full node, so their ops take no memory for each key.
-    pub(crate) fn deletes_keys(&self) -> bool {
+    #[doc(hidden)]
+    pub fn deletes_keys(&self) -> bool {
         matches!(self.name, "del" | "unlink")
     }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::read_view::Db;
-use crate::command::spec::replies::{check_reply_size, check_scratch};
-use crate::keyspace::Dice;
-use crate::protocol::{Protocol, Reply};
+use kvorum_keyspace::Dice;
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::read_view::Db;
+use crate::spec::replies::{check_reply_size, check_scratch};
 
 /// Finding an element takes about as long as copying this many bytes.
 pub(super) const ELEMENT_WORK_BYTES: usize = 64;

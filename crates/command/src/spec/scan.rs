@@ -3,13 +3,14 @@
 //! A command calls [`Scan::begin`], takes a page from its collection (a small one is a single page), passes that to
 //! [`Scan::select`], and writes the elements that it gets back.
 
-use crate::command::errors::{HashError, SortedSetError, WireError};
-use crate::command::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
-use crate::command::spec::read_view::Db;
-use crate::command::spec::replies::push_scratch;
-use crate::command::spec::sample::ELEMENT_WORK_BYTES;
-use crate::keyspace::{CollectionType, ValueType};
-use crate::protocol::Reply;
+use kvorum_keyspace::{CollectionType, ValueType};
+use kvorum_protocol::Reply;
+
+use crate::errors::{HashError, SortedSetError, WireError};
+use crate::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
+use crate::spec::read_view::Db;
+use crate::spec::replies::push_scratch;
+use crate::spec::sample::ELEMENT_WORK_BYTES;
 
 const COUNT_DEFAULT: usize = 10;
 /// Each byte of a member adds this many steps to what matching may take, so an ordinary pattern never runs out.

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::clock::Timestamp;
-use crate::command::spec::peak::{Peak, UNBOUNDED};
-use crate::keyspace::types::set::Set;
-use crate::keyspace::{CollectionType, Entry, Keyspace, Lookup, PIECE_BYTES, Time, Tree, Value, ValueType};
-use crate::slot::KeySlot;
+use kvorum_keyspace::types::set::Set;
+use kvorum_keyspace::{CollectionType, Entry, Keyspace, Lookup, PIECE_BYTES, Time, Tree, Value, ValueType};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::spec::peak::{Peak, UNBOUNDED};
 
 /// Ops that are bounded by their requests are summed by key slot, modulo this, which is cheaper than by key.
 const LANE_COUNT: usize = 32;
@@ -42,7 +43,7 @@ pub(crate) struct Pending {
 
 /// The same for all keys, in all databases.
 #[derive(Debug, Default)]
-pub(crate) struct Effects {
+pub struct Effects {
     lanes: [u64; LANE_COUNT],
     anywhere: Pending,
     /// By the CRC-32 of the key. Two keys with one checksum only make their bounds looser.
@@ -50,7 +51,7 @@ pub(crate) struct Effects {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Precision {
+pub enum Precision {
     /// The bound is computed on a worker, so it must not walk a large value.
     Quick,
     /// No op is ahead, and the bound may take as long as the op. Measuring must stop before it allocates `bytes_max`.
@@ -104,14 +105,14 @@ impl Pending {
 impl Effects {
     /// Notes an op that adds `bytes` to keys of this key slot, or of any.
     #[inline]
-    pub fn add_request(&mut self, key_slot: Option<KeySlot>, bytes: u64) {
+    pub(crate) fn add_request(&mut self, key_slot: Option<KeySlot>, bytes: u64) {
         match key_slot {
             Some(key_slot) => self.lanes[usize::from(key_slot.get()) % LANE_COUNT] += bytes,
             None => self.lanes.iter_mut().for_each(|lane| *lane += bytes),
         }
     }
 
-    pub fn add_notes(&mut self, notes: Self) {
+    pub(crate) fn add_notes(&mut self, notes: Self) {
         self.anywhere = self.anywhere.plus(notes.anywhere);
         notes.keys.into_iter().for_each(|(checksum, pending)| self.note(checksum, pending));
     }

@@ -4,13 +4,13 @@
 //! runs the function again whenever one of the keys may have something for it.
 
 use bytes::Bytes;
+use kvorum_keyspace::ValueType;
+use kvorum_keyspace::types::stream::StreamId;
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::Float80;
-use crate::keyspace::ValueType;
-use crate::keyspace::types::stream::StreamId;
-use crate::protocol::{Args, OwnedArgs};
+use crate::errors::WireError;
+use crate::parse::Float80;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {

@@ -3,11 +3,11 @@
 //! § A worker also sends heartbeats. So a command's work is bounded by its request, or yields in steps, or moves to
 //! another thread.
 
-use crate::command::spec::node_command::{NodeCommand, SearchCommand};
-use crate::command::spec::row::Duration;
+use crate::spec::node_command::{NodeCommand, SearchCommand};
+use crate::spec::row::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
+pub enum Work {
     /// The work does not grow with the stored data, apart from sending the values that the request names.
     Request,
     /// The work grows with the data, and the worker's other tasks run between its steps.

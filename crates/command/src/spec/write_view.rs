@@ -10,18 +10,19 @@
 
 use std::collections::BTreeSet;
 
-use crate::clock::Timestamp;
-use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
-use crate::collections::CollectTree;
-use crate::command::errors::WireError;
-use crate::command::spec::codec::STRING_BYTES_MAX;
-use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
-use crate::command::spec::read_view::string_of;
-use crate::command::spec::wait::Wait;
-use crate::keyspace::{
+use kvorum_keyspace::{
     AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, PIECE_BYTES, Patch, Value,
 };
-use crate::protocol::Reply;
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::RULES_ACROSS_SLOTS_LEVEL;
+
+use crate::errors::WireError;
+use crate::spec::codec::STRING_BYTES_MAX;
+use crate::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
+use crate::spec::read_view::string_of;
+use crate::spec::wait::Wait;
 
 /// The most work that changes a collection in place: about 12,000 members of a ZADD. A clone would copy a leaf for each
 /// of them, but beyond this the lock would be held for too long.
@@ -445,9 +446,10 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState};
+    use kvorum_protocol::slot::KeySlot;
+
     use super::*;
-    use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState};
-    use crate::slot::KeySlot;
 
     #[test]
     fn a_reader_beside_long_work_sees_neither_the_ops_effect_nor_its_position() {

@@ -11,7 +11,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-use crate::config::{Config, LogFormat, LogLevel};
+use crate::{Config, LogFormat, LogLevel};
 
 /// A longer line of text is cut. The longest message of a script fits, with all its bytes escaped.
 const LINE_BYTES_MAX: usize = 32 << 10;
@@ -32,7 +32,7 @@ pub fn init_logging(level: LogLevel, format: LogFormat) -> LogControl {
 
 /// Like [`init_logging`], to the node's `logfile` if it has one. The file is opened for each line, so that log rotation
 /// needs no signal. A line goes to standard error if that fails.
-pub(crate) fn init_node_logging(config: &Config) -> Result<LogControl, String> {
+pub fn init_node_logging(config: &Config) -> Result<LogControl, String> {
     let Some(path) = config.logfile.clone() else { return Ok(init_logging(config.log_level, config.log_format)) };
     open_log_file(&path).map_err(|error| format!("cannot open the logfile {}: {error}", path.display()))?;
     let open = move || open_log_file(&path).map_or_else(|_| EitherWriter::B(io::stderr()), EitherWriter::A);

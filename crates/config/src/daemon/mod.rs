@@ -4,7 +4,6 @@ mod logging;
 mod service;
 mod signals;
 
-pub(crate) use logging::init_node_logging;
-pub use logging::{LogControl, init_logging};
+pub use logging::{LogControl, init_logging, init_node_logging};
 pub use service::{Service, start_in_background};
 pub use signals::{ignore_hangups, shutdown_signal, stopped, watch_shutdown};

@@ -9,8 +9,8 @@ use std::process::{ExitCode, Stdio};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::config::{Config, Supervised};
 use crate::daemon::logging::open_log_file;
+use crate::{Config, Supervised};
 
 /// In the environment of a node that runs in the background. Its standard output is a pipe to the waiting command.
 const IN_BACKGROUND: &str = "_KVORUM_IN_BACKGROUND";
@@ -36,7 +36,7 @@ pub fn start_in_background(config: &Config, flags: &[String]) -> io::Result<Opti
     if !config.daemonize || config.exit_with_parent || is_supervised(config) {
         return Ok(None);
     }
-    let mut command = crate::platform::own_program()?;
+    let mut command = kvorum_runtime::platform::own_program()?;
     command.arg(if config.is_proxy { "proxy" } else { "server" });
     command.args(flags).env(IN_BACKGROUND, "1").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut node = command.spawn()?;

@@ -11,7 +11,7 @@ use super::certificate::Certificate;
 use super::error::TlsError;
 use super::files::{Identity, IdentityFiles, files_at, read, read_authorities};
 use super::trust::{HostCheck, Trust, Versions};
-use crate::config::{Config, TlsAuthClients, TlsProtocols};
+use crate::{Config, TlsAuthClients, TlsProtocols};
 
 /// Nodes offer this ALPN name. A client port then asks for their certificate even with `tls-auth-clients no`.
 pub(super) const NODE_PROTOCOL: &[u8] = b"kvorum-node";

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 
 use super::certificate::Certificate;
 use super::error::TlsError;
-use crate::config::Config;
+use crate::Config;
 
 /// A system's whole list of authorities takes about 250 KB.
 const FILE_BYTES_MAX: u64 = 4 << 20;

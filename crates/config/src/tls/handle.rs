@@ -18,7 +18,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 use super::credentials::{Credentials, Expiry, NODE_PROTOCOL, fingerprint};
 use super::error::{TlsError, explain, needs_reissue};
 use super::stream::Stream;
-use crate::config::Config;
+use crate::Config;
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Handshakes in progress at the client and HTTP ports. Further callers wait, within their time limit.
@@ -63,7 +63,8 @@ impl Tls {
     }
 
     /// Of the certificates in force. Empty if TLS is off.
-    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+    #[doc(hidden)]
+    pub fn expiries(&self) -> Vec<Expiry> {
         self.0.as_ref().map(|tls| tls.credentials.load().expiries.clone()).unwrap_or_default()
     }
 
@@ -121,7 +122,8 @@ impl Tls {
     }
 
     /// Like `connect`, on a socket that is connected already.
-    pub(crate) async fn secure(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
+    #[doc(hidden)]
+    pub async fn secure(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
         let Some(tls) = &self.0 else { return Ok(Stream::Plain(socket)) };
         let connector = TlsConnector::from(tls.credentials.load().to_nodes.clone());
         within_time_limit(connector.connect(server_name(host)?, socket)).await

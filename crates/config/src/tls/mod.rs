@@ -21,7 +21,7 @@ mod stream;
 mod trust;
 
 pub use blocking::{BlockingStream, Connector};
-pub(crate) use credentials::Expiry;
+pub use credentials::Expiry;
 pub use error::TlsError;
 pub use files::IdentityFiles;
 pub use handle::Tls;

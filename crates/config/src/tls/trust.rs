@@ -22,7 +22,7 @@ use rustls::{
 
 use super::certificate::Certificate;
 use super::error::TlsError;
-use crate::config::TlsAuthClients;
+use crate::TlsAuthClients;
 
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but builds with only a C compiler")]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));

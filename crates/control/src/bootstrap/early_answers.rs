@@ -4,15 +4,15 @@
 //! § A probe's answer can hold the founding plan and the cluster key. It goes only to a caller that has the password
 //! or, in protected mode, runs on this host or a listed one. The key goes only into a sealed answer.
 
+use kvorum_command::WireError;
+use kvorum_protocol::{Args, Reply};
+use kvorum_raft::known_level;
+use kvorum_topology::{ClusterKey, Probe};
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 
 use crate::bootstrap::calls::{Answer, Callee, Origin, Proof};
 use crate::bootstrap::settings::FormationConfig;
-use crate::cluster::{ClusterKey, Probe};
-use crate::command::WireError;
-use crate::protocol::{Args, Reply};
-use crate::raft::known_level;
 
 const NOT_LISTED: &str = "DENIED in protected mode, a node answers only the hosts in --initial-cluster: give all nodes \
                           the same --requirepass, or --protected-mode no";

@@ -8,6 +8,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::TCP_BACKLOG;
+use kvorum_config::tls::Stream;
+use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use kvorum_runtime::task::Spawn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -16,10 +20,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::bootstrap::calls::Origin;
 use crate::bootstrap::early_answers::{EarlyAnswers, Visitor};
-use crate::config::TCP_BACKLOG;
-use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::task::Spawn;
-use crate::tls::Stream;
 
 const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -36,14 +36,14 @@ pub struct EarlyPort {
 
 /// What the server takes over. It is empty if the port was not opened early.
 #[derive(Debug, Default)]
-pub(crate) struct OpenPort {
+pub struct OpenPort {
     pub listeners: Vec<TcpListener>,
     pub clients: Vec<EarlyClient>,
 }
 
 /// A client connection that is idle between two requests.
 #[derive(Debug)]
-pub(crate) struct EarlyClient {
+pub struct EarlyClient {
     /// Still a plain stream if the TLS handshake has not begun.
     pub stream: Stream,
     /// The client has sent the node's `requirepass`.
@@ -54,7 +54,7 @@ impl EarlyPort {
     pub fn open(answers: &Arc<EarlyAnswers>, addresses: &[SocketAddr]) -> io::Result<Self> {
         let (running, mut tasks) = (watch::Sender::new(()), JoinSet::new());
         for address in addresses {
-            let listener = crate::platform::listen(*address, TCP_BACKLOG)
+            let listener = kvorum_runtime::platform::listen(*address, TCP_BACKLOG)
                 .and_then(TcpListener::from_std)
                 .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
             tasks.start(accept(listener, answers.clone(), running.subscribe()));

@@ -12,6 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_protocol::slot::Spread;
+use kvorum_raft::{Membership, NodeFile, NodeRecord, known_level};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::random;
+use kvorum_topology::{
+    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyHashing,
+    KeyState, MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -22,14 +30,6 @@ use crate::bootstrap::early_port::{EarlyPort, OpenPort};
 use crate::bootstrap::join_failure::JoinFailure;
 use crate::bootstrap::join_requirements::{ASK_TERMS, check_spread, check_terms};
 use crate::bootstrap::settings::FormationConfig;
-use crate::cluster::{
-    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyHashing,
-    KeyState, MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
-};
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::{Membership, NodeFile, NodeRecord, known_level};
-use crate::random;
-use crate::slot::Spread;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// A probe takes up to two connections, each with four round trips.
@@ -64,7 +64,7 @@ pub enum FormationError {
     )]
     NotListed { own: Address, listed: BTreeSet<Address> },
     #[error(transparent)]
-    Plan(#[from] crate::cluster::PlanError),
+    Plan(#[from] kvorum_topology::PlanError),
     #[error("the cluster refused this node: {0}")]
     Refused(String),
     #[error(transparent)]
@@ -84,7 +84,7 @@ pub async fn form(
 }
 
 /// Like [`form`], but returns the port and its connections, for the server to take over.
-pub(crate) async fn form_keeping_port(
+pub async fn form_keeping_port(
     file: &mut NodeFile,
     config: &FormationConfig,
     listen: &[SocketAddr],
@@ -386,7 +386,7 @@ pub(crate) async fn join(
 
 /// Whether the node at this client address answers and asks for a password. This is for peers of release 0.1, so it
 /// does not use TLS.
-pub(crate) async fn demands_password(address: Address) -> bool {
+pub async fn demands_password(address: Address) -> bool {
     tokio::time::timeout(PROBE_WAIT_MAX, Caller::default().finds_password_at(&address)).await.unwrap_or(false)
 }
 

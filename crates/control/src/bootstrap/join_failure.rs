@@ -9,7 +9,7 @@ const REFUSED: &str = "refused: ";
 
 /// `Display` gives the form that is sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum JoinFailure {
+pub enum JoinFailure {
     /// The refusal is final: the operator has to change something.
     #[error("{REFUSED}{0}")]
     Refused(String),
@@ -23,12 +23,12 @@ impl JoinFailure {
         Self::Refused(reason.to_string())
     }
 
-    pub fn later(reason: impl Display) -> Self {
+    pub(crate) fn later(reason: impl Display) -> Self {
         Self::Later(reason.to_string())
     }
 
     /// The inverse of `Display`.
-    pub fn decode(text: String) -> Self {
+    pub(crate) fn decode(text: String) -> Self {
         text.strip_prefix(REFUSED).map(Self::refused).unwrap_or(Self::Later(text))
     }
 
@@ -38,7 +38,7 @@ impl JoinFailure {
     }
 
     /// What an error reply means. Any reply but a refusal is kept whole, because its code may matter to the operator.
-    pub fn of_reply(reply: &str) -> Self {
+    pub(crate) fn of_reply(reply: &str) -> Self {
         match reply.strip_prefix("ERR ").map(|text| Self::decode(text.to_owned())) {
             Some(refusal @ Self::Refused(_)) => refusal,
             Some(Self::Later(_)) | None => Self::later(reply),

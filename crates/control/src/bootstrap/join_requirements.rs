@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_config::Storage;
+use kvorum_protocol::slot::Spread;
+use kvorum_raft::{check_level, lease_objection};
+use kvorum_topology::{Settings, WantedSettings, WantedSpread};
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::{Settings, WantedSettings, WantedSpread};
-use crate::config::Storage;
-use crate::raft::{check_level, lease_objection};
-use crate::slot::Spread;
 
 /// The request for the terms, which any member answers at its client port.
 pub const ASK_TERMS: [&[u8]; 1] = [b"TERMS"];

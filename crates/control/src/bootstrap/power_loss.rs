@@ -32,6 +32,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::{
+    GROUPS_DIRECTORY, Membership, NODE_FILE_NAME, NodeFile, NodeRecord, Recovered, create_directory, named,
+    replace_file, sync_directory,
+};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
 use parking_lot::Mutex;
 
 use crate::bootstrap::early_answers::EarlyAnswers;
@@ -39,14 +45,8 @@ use crate::bootstrap::early_port::EarlyPort;
 use crate::bootstrap::formation::{FormationError, Newcomer, Reporter, join};
 use crate::bootstrap::join_failure::JoinFailure;
 use crate::bootstrap::settings::FormationConfig;
-use crate::cluster::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
-use crate::collections::CollectTree;
-use crate::raft::{
-    GROUPS_DIRECTORY, Membership, NODE_FILE_NAME, NodeFile, NodeRecord, Recovered, create_directory, named,
-    replace_file, sync_directory,
-};
 
-pub const SET_ASIDE: &str = crate::raft::SET_ASIDE;
+pub const SET_ASIDE: &str = kvorum_raft::SET_ASIDE;
 
 const REPORT_FILE: &str = "power-loss.txt";
 const MARKER_FILE: &str = "accept-loss";
@@ -56,7 +56,7 @@ const ROLLBACK_TEXT: &str = "A leader has found that entries which this node ack
     restored from an older copy, or the disk lost them.";
 const POWER_LOSS_TEXT: &str = "This machine was restarted while the node ran with appendfsync everysec or no and had not been stopped, or its disk failed \
     to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no.";
-pub const LOG_DIRECTORY: &str = crate::raft::LOG_DIRECTORY;
+pub const LOG_DIRECTORY: &str = kvorum_raft::LOG_DIRECTORY;
 /// The files and folders that are set aside, which are all of a node's data.
 const MOVED: [&str; 3] = [GROUPS_DIRECTORY, LOG_DIRECTORY, NODE_FILE_NAME];
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ async fn wait(
     let settings =
         WantedSettings { groups: settings.groups, replicas: Some(settings.replicas), ..config.intent.settings };
     let op = MetaOp::Join { node: NodeId::random(), info: config.info.clone(), settings };
-    let others = topology.nodes().values().map(crate::cluster::NodeInfo::address);
+    let others = topology.nodes().values().map(kvorum_topology::NodeInfo::address);
     let mut peers: BTreeSet<Address> = others.chain(config.intent.addresses.iter().cloned()).collect_tree();
     peers.remove(&config.info.address());
     let mut reporter = Reporter::default();

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::{select_all, select_ok};
+use kvorum_raft::check_level;
+use kvorum_topology::{Address, ClientTag, ClusterKey, KeyState, NodeId, PROXY_LEVEL, Topology};
 use serde::{Deserialize, Serialize};
 
 use super::formation::is_about_password;
 use super::{ASK_TERMS, FormationConfig, JoinFailure, Reporter, Terms};
 use crate::bootstrap::calls::{Answer, Caller, NOT_KVORUM};
-use crate::cluster::{Address, ClientTag, ClusterKey, KeyState, NodeId, PROXY_LEVEL, Topology};
-use crate::raft::check_level;
 
 /// Longer than a server tries to log the request, so that its reason for a failure arrives.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const OTHERS_WAIT_MAX: Duration = Duration::from_secs(5);
 const REFUSALS: [&str; 3] = ["NOPERM", "DENIED", NOT_KVORUM];
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ProxyRequest {
+pub struct ProxyRequest {
     pub node: NodeId,
     /// The proxy's client port, or 0 if it has only a Unix socket.
     pub port: u16,
@@ -29,7 +29,7 @@ pub(crate) struct ProxyRequest {
 }
 
 /// What a proxy starts with.
-pub(crate) struct ProxyWelcome {
+pub struct ProxyWelcome {
     pub node: NodeId,
     /// A topology that lists the proxy.
     pub topology: Topology,
@@ -49,7 +49,7 @@ impl ProxyRequest {
 }
 
 /// Asks all the given servers concurrently, until one admits a new proxy. A refusal counts only if none admits it.
-pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, String> {
+pub async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, String> {
     let request = ProxyRequest { node: NodeId::random_proxy(), port: config.info.port, tag: None };
     let caller = Caller { may_call_0_1: false, ..config.caller(KeyState::Missing) };
     let keep_asking = async |address: &Address| {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use kvorum_config::tls::Tls;
+use kvorum_config::{Secret, Storage};
+use kvorum_topology::{Intent, KeyHashing, KeyState, NodeInfo, Purpose, WantedSpread};
 use tokio::sync::watch;
 
 use crate::bootstrap::calls::Caller;
-use crate::cluster::{Intent, KeyHashing, KeyState, NodeInfo, Purpose, WantedSpread};
-use crate::config::{Secret, Storage};
-use crate::tls::Tls;
 
 /// The part of the configuration that founding or joining needs.
 #[derive(Debug, Clone)]
@@ -29,9 +29,11 @@ pub struct FormationConfig {
     /// Receives a description of what this node is waiting for.
     pub waits: watch::Sender<String>,
     pub tls: Tls,
-    pub(crate) spread: WantedSpread,
+    #[doc(hidden)]
+    pub spread: WantedSpread,
     /// What a standby takes from its source. The error says why that is not known yet.
-    pub(crate) inherited: Option<watch::Receiver<Result<KeyHashing, String>>>,
+    #[doc(hidden)]
+    pub inherited: Option<watch::Receiver<Result<KeyHashing, String>>>,
 }
 
 impl FormationConfig {

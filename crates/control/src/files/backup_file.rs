@@ -5,9 +5,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::raft::sync_directory;
-use crate::random;
-use crate::rdb::file::is_own_file;
+use kvorum_keyspace::rdb::file::is_own_file;
+use kvorum_raft::sync_directory;
+use kvorum_runtime::random;
 
 /// One large sync at the end would stall a log on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;

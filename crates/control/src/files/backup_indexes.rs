@@ -8,17 +8,17 @@
 //! Words are percent-encoded, and may be empty.
 
 use bytes::Bytes;
+use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, StoredIndexes};
 use percent_encoding::{percent_decode, percent_encode};
 
 use super::backup_settings::ENCODED;
-use crate::cluster::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, StoredIndexes};
 
-pub(crate) const INDEXES_FIELD: &[u8] = b"kvorum-indexes";
+pub const INDEXES_FIELD: &[u8] = b"kvorum-indexes";
 /// Enough for the largest set of definitions with every byte encoded.
 const FIELD_BYTES_MAX: usize = 4 * INDEXES_BYTES_MAX;
 
 /// The name and the value of the field, for `file_head`. It belongs behind `own_fields`.
-pub(crate) fn indexes_field(indexes: &StoredIndexes) -> Option<(&'static [u8], String)> {
+pub fn indexes_field(indexes: &StoredIndexes) -> Option<(&'static [u8], String)> {
     let line = |kind: &str, words: &[Bytes]| {
         let words: Vec<String> = words.iter().map(|word| percent_encode(word, ENCODED).to_string()).collect();
         format!("{kind} {}\n", words.join(" "))
@@ -30,7 +30,7 @@ pub(crate) fn indexes_field(indexes: &StoredIndexes) -> Option<(&'static [u8], S
 
 /// Adds the field's definitions and aliases, except for names that are taken. `None` if the field is damaged, or the
 /// result would be more than a cluster can hold.
-pub(crate) fn add_carried_indexes(text: &[u8], indexes: &mut StoredIndexes) -> Option<()> {
+pub fn add_carried_indexes(text: &[u8], indexes: &mut StoredIndexes) -> Option<()> {
     if text.len() > FIELD_BYTES_MAX {
         return None;
     }

@@ -9,19 +9,18 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_command::acl::{User, check_name};
+use kvorum_config::{Config, ConfigTable};
+use kvorum_topology::{ConfigValues, Topology, USERS_BYTES_MAX, UserRules};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
-use crate::acl::{User, check_name};
-use crate::cluster::{ConfigValues, Topology, USERS_BYTES_MAX, UserRules};
-use crate::config::{Config, ConfigTable};
-
-pub(crate) const SETTINGS_FIELD: &[u8] = b"kvorum-settings";
+pub const SETTINGS_FIELD: &[u8] = b"kvorum-settings";
 /// Enough for the largest set of users with every byte encoded.
 const FIELD_BYTES_MAX: usize = 4 * USERS_BYTES_MAX;
 pub(super) const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 #[derive(Debug, Default)]
-pub(crate) struct CarriedSettings {
+pub struct CarriedSettings {
     pub users: BTreeMap<Vec<u8>, User>,
     pub values: ConfigValues,
 }
@@ -36,7 +35,7 @@ pub enum CarriedError {
 }
 
 /// The name and the value of the field, for `file_head`. It belongs behind `own_fields`.
-pub(crate) fn settings_field(topology: &Topology) -> (&'static [u8], String) {
+pub fn settings_field(topology: &Topology) -> (&'static [u8], String) {
     let word = |bytes: &[u8]| percent_encode(bytes, ENCODED).to_string();
     let mut text = String::new();
     for (name, value) in topology.config().into_iter().flat_map(|config| config.values()) {

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::cluster::ConfigValues;
-use crate::config::{ConfigTable, with_users};
+use kvorum_config::{ConfigTable, with_users};
+use kvorum_topology::ConfigValues;
 
 /// Writes changed settings into the file that the node was started with. Blocks on the disk: call it off the async
 /// workers. After a crash the file is the old one or the new one, whole.
@@ -14,7 +14,7 @@ pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
 }
 
 /// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote. `users` replace the `user` lines.
-pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) -> io::Result<ConfigValues> {
+pub fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) -> io::Result<ConfigValues> {
     let (mut text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     if let Some(users) = users {
         let users = str::from_utf8(users).map_err(|_| io::Error::other("an ACL user is not UTF-8; use an aclfile"))?;
@@ -25,7 +25,7 @@ pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&
 }
 
 /// Replaces an operator's file in one step, and keeps its permissions. Blocks.
-pub(crate) fn replace_contents(path: &Path, contents: &[u8]) -> io::Result<()> {
+pub fn replace_contents(path: &Path, contents: &[u8]) -> io::Result<()> {
     // A symbolic link stays one.
     let path = &path.canonicalize()?;
     let directory = path.parent().unwrap_or(path);
@@ -40,8 +40,9 @@ pub(crate) fn replace_contents(path: &Path, contents: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_config::Config;
+
     use super::*;
-    use crate::config::Config;
 
     #[test]
     fn the_file_holds_what_was_set_and_nothing_is_left_beside_it() {

@@ -13,11 +13,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use kvorum_raft::{named, newer_format, replace_file, version_in_magic};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::ConfigValues;
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::ConfigValues;
-use crate::collections::CollectTree;
-use crate::raft::{named, newer_format, replace_file, version_in_magic};
 
 const FILE_NAME: &str = "last-settings";
 const MAGIC: &[u8] = b"KVFLAG01\n";

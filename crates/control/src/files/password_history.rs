@@ -13,13 +13,12 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use kvorum_command::acl::hex;
+use kvorum_config::Secret;
+use kvorum_raft::{named, replace_file};
+use kvorum_runtime::random;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::acl::hex;
-use crate::config::Secret;
-use crate::raft::{named, replace_file};
-use crate::random;
 
 const FILE_NAME: &str = "last-passwords";
 const MAGIC: &[u8] = b"KVHIST01\n";
@@ -34,7 +33,7 @@ pub struct PasswordHistory {
 }
 
 impl PasswordHistory {
-    pub fn new(configured: &Secret) -> Self {
+    pub(crate) fn new(configured: &Secret) -> Self {
         let mut history = Self { salt: random::draw(), configured: [0; 32], set: None };
         history.note_configured(configured);
         history

@@ -14,7 +14,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::raft::{named, newer_format, replace_file, sync_directory, version_in_magic};
+use kvorum_raft::{named, newer_format, replace_file, sync_directory, version_in_magic};
 
 const FILE_NAME: &str = "password-required";
 const CONTENT: &str = "KVPASS01\n";

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::config::{
+use kvorum_config::{
     Config, ConfigError, Files, LoadedConfig, Secret, Syntax, is_setting_variable, load_proxy, load_unchecked,
     load_with, password_in, unknown_variables,
 };

@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::{Absence, MetaOp, NodeId, Topology};
-use crate::collections::SortedMap;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{Absence, MetaOp, NodeId, Topology};
 
 /// How many notes are logged before an absence reaches the time limit. Each note is an entry of the meta group.
 const NOTES: u32 = 8;
@@ -125,8 +125,9 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{fixture_node as node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{fixture_node as node, fixture_topology};
 
     const STEP: Duration = Duration::from_millis(500);
 

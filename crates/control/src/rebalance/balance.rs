@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
 use tokio::time::Instant;
 
-use crate::cluster::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
-use crate::collections::{CollectTree, SortedMap};
 use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::replication::{Replication, SlotLoad};
-use crate::slot::{SLOT_COUNT, Slot};
 
 /// The interval between two samples of the slots' loads.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -381,8 +381,9 @@ async fn loads_while_moving(replication: &Replication) -> Option<BTreeMap<Slot, 
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MoveEnd, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MoveEnd, fixture_node, fixture_topology};
     use crate::rebalance::REST_MAX;
 
     fn loads(counter: u64, requests: u64) -> BTreeMap<Slot, SlotLoad> {

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{Group, Heir};
+use kvorum_raft::{ChangeError, MembershipStatus, failpoints};
+use kvorum_runtime::clock::{Timestamp, until_tick};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, NodeId, ReplicaId, Topology};
 use tokio::time::Instant;
 
-use crate::clock::{Timestamp, until_tick};
-use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
-use crate::collections::SortedMap;
-use crate::group::{Group, Heir};
-use crate::raft::{ChangeError, MembershipStatus, halts};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
 use crate::replication::{AwaitedSnapshot, Replication};
@@ -239,7 +239,7 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
         // only hand over again.
         let stays = |heir: &Heir| step.is_none() || topology.draining(heir.node).is_none();
         let will_do = |heir: &Heir| any_will_do && stays(heir) && desired.voters.contains_key(&heir.replica);
-        halts::before("heir", group.id().0).await;
+        failpoints::before("heir", group.id().0).await;
         hand_over(replication, group, |heir| heir.preferred || will_do(heir)).await;
     } else {
         led.due = None;
@@ -265,7 +265,7 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
         (_, GroupId::META) => "meta-members",
         (_, _) => "voters",
     };
-    halts::before(halt, group.0).await;
+    failpoints::before(halt, group.0).await;
     match tokio::time::timeout(STEP_WAIT_MAX, change(replication, group, &step)).await {
         Ok(Ok(())) => tracing::info!(%group, ?step, "membership changed"),
         // The leadership is new or lost, or another change is in progress. The next round plans again.
@@ -293,8 +293,9 @@ async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl F
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{fixture_node, fixture_topology};
 
     fn members(ids: &[u64]) -> BTreeMap<ReplicaId, NodeId> {
         ids.iter().map(|id| (ReplicaId(*id), NodeId([*id as u8; 20]))).collect()

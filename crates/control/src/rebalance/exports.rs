@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
+use kvorum_keyspace::{BucketExport, Delta, ExportHolder, Keyspace};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::ledger::{Ledger, TransferGrant};
 use parking_lot::Mutex;
-
-use crate::keyspace::{BucketExport, Delta, ExportHolder, Keyspace};
-use crate::ledger::{Ledger, TransferGrant};
-use crate::slot::{KeySlot, Slot};
 
 /// Copies up to this part of the working room never end an attempt.
 const ASSURED_PART: u64 = 32;

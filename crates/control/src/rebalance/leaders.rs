@@ -7,10 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{GroupId, Hints, MetaOp, NodeId, Topology};
 use tokio::time::Instant;
-
-use crate::cluster::{GroupId, Hints, MetaOp, NodeId, Topology};
-use crate::collections::{CollectTree, SortedMap};
 
 /// How long the leaders must be stable before changes are reported. When a node dies or returns, several groups change
 /// leader in quick succession, and they are reported together.
@@ -87,9 +86,10 @@ impl Leaders {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::clock::Timestamp;
+    use kvorum_topology::{LeaderHint, apply_meta, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::cluster::{LeaderHint, apply_meta, fixture_node, fixture_topology};
 
     struct Story {
         state: Option<Topology>,

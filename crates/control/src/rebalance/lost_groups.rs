@@ -7,17 +7,17 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_config::Storage;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
-use crate::collections::CollectTree;
-use crate::config::Storage;
 use crate::rebalance::quorum_loss::Survey;
 use crate::replication::{Failure, Replication};
 
 /// What `CLUSTER KVORUM LOST-GROUPS` answers, as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct LostGroups {
+pub struct LostGroups {
     pub lost: BTreeSet<GroupId>,
     /// Groups without a leader that may yet elect one.
     pub undecided: BTreeSet<GroupId>,
@@ -26,7 +26,7 @@ pub(crate) struct LostGroups {
 }
 
 /// Fails if this cluster cannot reset groups now.
-pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, Failure> {
+pub async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, Failure> {
     check_resettable(replication).await?;
     let topology = replication.replicas.newest_topology();
     let (led, reports) = tokio::join!(replication.reports.led_everywhere(), replication.members.survey_replicas());
@@ -39,7 +39,7 @@ pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGr
 }
 
 /// Returns once the groups are fenced. Changes nothing unless all of them are lost.
-pub(crate) async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
+pub async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
     let LostGroups { lost, dead, .. } = find_lost_groups(replication).await?;
     if let Some(group) = groups.difference(&lost).next() {
         return Err(Failure(format!(

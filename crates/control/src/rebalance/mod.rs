@@ -29,7 +29,7 @@ mod votes;
 
 pub use balance::slot_weights_now;
 pub use driver::drive;
-pub(crate) use lost_groups::{LostGroups, find_lost_groups, give_up_groups};
+pub use lost_groups::{LostGroups, find_lost_groups, give_up_groups};
 pub use moves::drive_moves;
 pub use placement::{Plan, PlannedStep, Situation, next_placement, whole_plan};
 pub use resets::reset_lost_groups;

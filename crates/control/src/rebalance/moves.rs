@@ -10,20 +10,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_group::{Attempt, Group, Held, MoveOp, NoLeader, Outcome};
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::failpoints;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
-use crate::group::{Attempt, Group, Held, MoveOp, NoLeader, Outcome};
-use crate::planted::{self, Bug};
-use crate::raft::halts;
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
 use crate::replication::{CallMoveError, Failure, Replication, STEP_WAIT_MAX};
-use crate::slot::Slot;
-use crate::task::Spawn;
 
 /// How long a driver waits for a change before it looks again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -157,7 +157,7 @@ impl Driver {
             MoveState::Committed => Outcome::Committed,
             MoveState::Aborted { .. } => Outcome::Aborted,
         };
-        halts::before("settle", self.group.id().0).await;
+        failpoints::before("settle", self.group.id().0).await;
         self.group.log_move(slot, &MoveOp::Settle { id, outcome }, &[]).await?;
         if self.group.ended(slot) < id {
             return Err(StepError::Unexpected { slot, id, held: self.group.held(slot) });
@@ -168,7 +168,7 @@ impl Driver {
     /// Tells the meta group that this group has logged the move's outcome.
     async fn finish(&self, id: MoveId, end: MoveEnd) -> Result<(), StepError> {
         tokio::time::sleep(FINISH_DELAY).await;
-        halts::before("finish", self.group.id().0).await;
+        failpoints::before("finish", self.group.id().0).await;
         self.propose(&MetaOp::FinishMove { id, end }).await?;
         self.see(|topology| topology.slot_move(id).is_none_or(|kept| kept.is_done(end))).await;
         Ok(())
@@ -200,13 +200,13 @@ impl Driver {
             }
             Err(error) => return Err(error.into()),
         };
-        halts::before("freeze", self.group.id().0).await;
+        failpoints::before("freeze", self.group.id().0).await;
         self.group.log_move(slot, &MoveOp::Freeze { id }, &[]).await?;
         if self.group.held(slot) != Some(Held::Frozen { id }) {
             return Err(StepError::Unexpected { slot, id, held: self.group.held(slot) });
         }
         let frozen = Instant::now();
-        halts::before("adopt", self.group.id().0).await;
+        failpoints::before("adopt", self.group.id().0).await;
         match sending.finish(self.frozen_max).await {
             Ok(()) => self.commit(id, slot, to, frozen).await,
             Err(error) => {
@@ -223,7 +223,7 @@ impl Driver {
     /// § A slot is frozen only right after the meta group has answered. Without the meta group, neither the source nor
     /// the target could ever serve a frozen slot again.
     async fn send_most(&self, sending: &mut Sending<'_>, id: MoveId) -> Result<SemaphorePermit<'_>, SendingError> {
-        halts::before("begin", self.group.id().0).await;
+        failpoints::before("begin", self.group.id().0).await;
         sending.begin().await?;
         loop {
             sending.until_little_is_left().await?;
@@ -257,7 +257,7 @@ impl Driver {
     /// § Only the meta group's decision is missing, so the proposal is repeated until the outcome is known. Aborting
     /// now would not unfreeze the slot any sooner, and the slot would have to be sent again.
     async fn commit(&self, id: MoveId, slot: Slot, to: GroupId, frozen: Instant) -> Result<(), StepError> {
-        halts::before("commit", self.group.id().0).await;
+        failpoints::before("commit", self.group.id().0).await;
         while let Err(error) = self.propose(&MetaOp::CommitMove { id }).await {
             if self.see_over(id).await {
                 return Ok(());
@@ -269,7 +269,7 @@ impl Driver {
         }
         let frozen = frozen.elapsed();
         self.group.note_frozen(slot, frozen);
-        halts::before("tell", self.group.id().0).await;
+        failpoints::before("tell", self.group.id().0).await;
         // § The meta group has committed the move, so the outcome is final. The target is told directly, and need not
         // wait for its node's topology to catch up.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };

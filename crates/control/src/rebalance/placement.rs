@@ -18,13 +18,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
-use crate::cluster::{
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{
     DiskSpace, Draining, GroupCount, GroupId, GroupInfo, MetaOp, MoveEnd, NodeId, ReplicaId, Topology, apply_meta,
 };
-use crate::collections::{CollectTree, SortedMap};
+use serde::{Deserialize, Serialize};
+
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN, Unable, next_slots};
 
 /// Limits the steps of a displayed plan, so that the request stays fast. No plan that a person reads is this long.

@@ -1,10 +1,10 @@
 //! Tests of placement, also on random clusters: every plan terminates, never lowers the number of replicas, and leaves
 //! the cluster balanced.
 
+use kvorum_topology::{MoveEnd, WantedSettings, fixture_info as info, fixture_node as node, fixture_topology};
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::{MoveEnd, WantedSettings, fixture_info as info, fixture_node as node, fixture_topology};
 
 #[path = "placement_leaving_tests.rs"]
 mod leaving;

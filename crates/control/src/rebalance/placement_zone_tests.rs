@@ -1,11 +1,11 @@
 //! Tests of clusters with zones. After founding, naming zones later, growth, removal and repair, every group must
 //! survive the loss of any one zone.
 
+use kvorum_raft::MembershipStatus;
+use kvorum_topology::{MetaRole, Zones, fixture_plan};
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::cluster::{MetaRole, Zones, fixture_plan};
-use crate::raft::MembershipStatus;
 use crate::rebalance::votes::desired_of_meta;
 
 fn name_zone(topology: &mut Topology, number: u8, zone: char) {

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kvorum_raft::MembershipStatus;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{NodeId, ReplicaId};
 use tokio::time::Instant;
-
-use crate::cluster::{NodeId, ReplicaId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::MembershipStatus;
 
 /// A learner at most this many entries behind the leader is ready to become a voter.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;

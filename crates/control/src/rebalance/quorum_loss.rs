@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{GroupInfo, NodeId, ReplicaId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::LogId;
+use kvorum_raft::LogId;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{GroupInfo, NodeId, ReplicaId, Topology};
+
 use crate::replication::ReplicaReport;
 
 /// What is known about one group's replicas at one time.
@@ -116,9 +117,10 @@ pub fn new_homes(topology: &Topology, old: &GroupInfo, connected: &BTreeSet<Node
 
 #[cfg(test)]
 mod tests {
+    use kvorum_raft::log_id_at;
+    use kvorum_topology::{GroupId, MetaOp, fixture_memory_topology, fixture_node};
+
     use super::*;
-    use crate::cluster::{GroupId, MetaOp, fixture_memory_topology, fixture_node};
-    use crate::raft::log_id_at;
 
     /// A cluster whose only group has replicas 4 to 6 on nodes 1 to 3. The `restarted` nodes get new replica ids from 7
     /// on.

@@ -9,13 +9,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::Storage;
+use kvorum_raft::restart_vote_delay;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, MetaOp, Topology};
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{GroupId, MetaOp, Topology};
-use crate::collections::SortedMap;
-use crate::config::Storage;
-use crate::raft::promise;
 use crate::rebalance::quorum_loss::{Survey, new_homes};
 use crate::rebalance::scheduler::propose;
 use crate::replication::Replication;
@@ -37,7 +37,7 @@ struct Watch {
 pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: Duration) {
     // A lease lasts half of its holder's election timeout, and the handshake ensures that this timeout is at most 1.5
     // times this node's.
-    let lease_wait = promise::wait_after_restart(election_timeout);
+    let lease_wait = restart_vote_delay::wait_after_restart(election_timeout);
     let mut watch = Watch::default();
     let mut topologies = replication.replicas.newest_topologies();
     let has_fence = |topology: &Topology| topology.groups().keys().any(|group| topology.is_fenced(*group));
@@ -90,8 +90,9 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::fixture_memory_topology;
+
     use super::*;
-    use crate::cluster::fixture_memory_topology;
     use crate::replication::ReplicaReport;
 
     #[tokio::test(start_paused = true)]

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::ProposeError;
+use kvorum_raft::failpoints;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
-use crate::collections::CollectTree;
-use crate::group::ProposeError;
-use crate::planted::{self, Bug};
-use crate::raft::halts;
 use crate::rebalance::absence::Watch;
 use crate::rebalance::balance::{Balance, Batches, LOOK_INTERVAL};
 use crate::rebalance::leaders::Leaders;
@@ -224,12 +224,12 @@ fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
 /// Proposes `op` to the meta group. Returns whether the op was accepted.
 pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
     match op {
-        MetaOp::Place { group, .. } => halts::before("place", group.0).await,
-        MetaOp::Departed { group, .. } => halts::before("departed", group.0).await,
-        MetaOp::StartMoves { to, .. } => halts::before("slots", to.0).await,
-        MetaOp::Dissolve { group, .. } => halts::before("dissolve", group.0).await,
-        MetaOp::MakeGroup { .. } => halts::before("group", GroupId::META.0).await,
-        MetaOp::Forget { .. } => halts::before("forget", GroupId::META.0).await,
+        MetaOp::Place { group, .. } => failpoints::before("place", group.0).await,
+        MetaOp::Departed { group, .. } => failpoints::before("departed", group.0).await,
+        MetaOp::StartMoves { to, .. } => failpoints::before("slots", to.0).await,
+        MetaOp::Dissolve { group, .. } => failpoints::before("dissolve", group.0).await,
+        MetaOp::MakeGroup { .. } => failpoints::before("group", GroupId::META.0).await,
+        MetaOp::Forget { .. } => failpoints::before("forget", GroupId::META.0).await,
         _ => (),
     }
     let before = replication.replicas.newest_topology().epoch();
@@ -253,7 +253,7 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
 }
 
 /// Logs the events that the topology has recorded since epoch `before`.
-fn tell(replication: &Replication, before: crate::cluster::Epoch) {
+fn tell(replication: &Replication, before: kvorum_topology::Epoch) {
     let topology = replication.replicas.newest_topology();
     for event in topology.events().iter().filter(|event| event.epoch > before) {
         tracing::info!(what = event.what, why = event.why, "the cluster changes");

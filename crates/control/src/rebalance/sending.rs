@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{Attempt, Group, Held, MoveOp, checksum_of};
+use kvorum_keyspace::{Delta, Encoded, Fetch, Urgency};
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::failpoints;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Ledger, Patience};
+use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MoveId, MoveState};
-use crate::group::{Attempt, Group, Held, MoveOp, checksum_of};
-use crate::keyspace::{Delta, Encoded, Fetch, Urgency};
-use crate::ledger::{Ledger, Patience};
-use crate::raft::halts;
 use crate::rebalance::exports::Exports;
 use crate::replication::{CallMoveError, MoveAnswer, PART_BYTES, Replication, STEP_WAIT_MAX};
-use crate::slot::Slot;
 
 /// A page fits in one message, unless a single key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
@@ -274,7 +274,7 @@ impl<'a> Sending<'a> {
             self.wait_for_turn().await?;
         }
         let page = std::mem::take(&mut self.page);
-        halts::before("stage", self.group.id().0).await;
+        failpoints::before("stage", self.group.id().0).await;
         let step = MoveOp::Stage { id: self.id, attempt: self.attempt, number: self.pages };
         (self.pages, self.checksum) = (self.pages + 1, checksum_of(self.checksum, &page));
         let (ledger, call) = (self.burdened_ledger(), self.call(&step, &page));

@@ -13,9 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{DISSOLVED, DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{DISSOLVED, DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
 
 /// A rebalance starts when a group's weight differs from its share by more than this fraction.
 pub const UNEVEN: f64 = 0.1;

@@ -1,9 +1,9 @@
 //! Tests of slot plans: they terminate, balance what can be balanced, and move nothing else.
 
+use kvorum_topology::{MoveEnd, fixture_info, fixture_node as node, fixture_spread_plan, fixture_topology};
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::{MoveEnd, fixture_info, fixture_node as node, fixture_spread_plan, fixture_topology};
 
 fn apply(topology: &mut Topology, op: &MetaOp) {
     topology.apply(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));

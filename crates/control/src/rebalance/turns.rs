@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_group::Held;
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{DiskSpace, GroupId, Move, MoveEnd, MoveId, MoveState, Topology};
 use tokio::time::Instant;
-
-use crate::cluster::{DiskSpace, GroupId, Move, MoveEnd, MoveId, MoveState, Topology};
-use crate::collections::SortedMap;
-use crate::group::Held;
-use crate::slot::Slot;
 
 /// How many slots a group sends concurrently. Sending a slot mostly means waiting for its steps to commit.
 const SENT_AT_ONCE: usize = 4;

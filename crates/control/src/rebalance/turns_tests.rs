@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_topology::{MOVE_TRIES_MAX, MetaOp, fixture_topology};
+
 use super::*;
-use crate::cluster::{MOVE_TRIES_MAX, MetaOp, fixture_topology};
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);

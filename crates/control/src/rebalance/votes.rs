@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::cluster::{META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
-use crate::collections::CollectTree;
-use crate::raft::MembershipStatus;
+use kvorum_raft::MembershipStatus;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
+
 use crate::rebalance::plan::Desired;
 
 /// The membership that the meta group should have now. `reachable` holds the leader's node and the connected nodes that
@@ -66,8 +67,9 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MetaOp, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MetaOp, fixture_node, fixture_topology};
     use crate::rebalance::plan::{Step, next_step};
 
     /// A scenario in which nodes are named by their numbers, from 1.

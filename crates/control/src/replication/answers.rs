@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_group::answer_read_index;
+use kvorum_raft::Ask;
+use kvorum_runtime::task::Spawn;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::group::answer_read_index;
-use crate::raft::Ask;
 use crate::replication::parts::Replication;
 use crate::replication::peers::Question;
-use crate::task::Spawn;
 
 /// Limit on the questions that are answered concurrently. Further ones are dropped, and their senders retry.
 const ANSWERED_AT_ONCE: usize = 64;

@@ -13,24 +13,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use kvorum_config::ConfigTable;
+use kvorum_config::tls::Tls;
+use kvorum_group::{Founding, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
+use kvorum_keyspace::HashSecret;
+use kvorum_raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, is_full, retire_replica};
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_topology::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::clock::until_tick;
-use crate::cluster::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::config::ConfigTable;
-use crate::group::{Founding, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
-use crate::keyspace::HashSecret;
-use crate::raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, is_full, retire_replica};
 use crate::replication::parts::{Replication, ServerBasis};
 use crate::replication::peers::{Contact, set_peers};
 use crate::replication::replicas::Basis;
-use crate::task::{self, Spawn};
-use crate::tls::Tls;
 
 /// Hints are sent at every change, and also at this interval for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,11 +1,12 @@
 //! The cluster's health as metrics. Sampling asks no other node, so it also works on a node that is cut off.
 
-use crate::cluster::{Fullness, GroupId, LinkState, MoveState, Role};
-use crate::group::Group;
-use crate::metrics::NodeMetrics;
+use kvorum_group::Group;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_topology::{Fullness, GroupId, LinkState, MoveState, Role};
+
 use crate::replication::parts::Replication;
 
-pub(crate) fn sample_metrics(replication: &Replication, metrics: &NodeMetrics) {
+pub fn sample_metrics(replication: &Replication, metrics: &NodeMetrics) {
     let (topology, reachable) = (replication.replicas.topology(), replication.peers.reachable());
     metrics.ready.set(u8::from(replication.readiness.cluster_readiness().is_ok()));
     let condition = replication.reports.own_condition();

@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvorum_command::op::KEY_BYTES_MAX;
+use kvorum_raft::ASK_BYTES_MAX;
+use kvorum_topology::{INDEXES_BYTES_MAX, LIBRARIES_BYTES_MAX, USERS_BYTES_MAX};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::cluster::{INDEXES_BYTES_MAX, LIBRARIES_BYTES_MAX, USERS_BYTES_MAX};
-use crate::command::op::KEY_BYTES_MAX;
-use crate::raft::ASK_BYTES_MAX;
 
 /// The size of a part, chosen so that it fits in one question or answer together with its header.
 pub const PART_BYTES: usize = ASK_BYTES_MAX - 256;

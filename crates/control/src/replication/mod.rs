@@ -71,24 +71,24 @@ mod supply;
 
 pub use answers::answer_questions;
 pub use coordinator::{Coordinator, Start};
-pub(crate) use failure::Failure;
-pub(crate) use gauges::sample_metrics;
+pub use failure::Failure;
+pub use gauges::sample_metrics;
 pub use long_messages::PART_BYTES;
 pub use members::{ReplicaReport, check_no_copy, check_no_copy_over, join_other};
 pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, STEP_WAIT_MAX};
 pub use parts::Replication;
-pub(crate) use peers::check_resolvable;
-pub use peers::{PeerInbox, Question};
-pub(crate) use proxy_router::{ProxyRouter, ProxyStart};
+pub use peers::{PeerInbox, Question, check_resolvable};
+pub use proxy_router::{ProxyRouter, ProxyStart};
 pub use released::{
     announce_address, check_name, find_peers, follow_config, report_memory, report_rollbacks, watch_membership,
     watch_stalls,
 };
-pub(crate) use replicas::Catalog;
+pub use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad};
 pub use routes::Route;
-pub use settings::{ConfigureError, LibraryFailure, UserFailure};
-pub(crate) use settings::{
-    Delay, FollowChange, FollowError, IndexChangeError, LinkNote, LinkReport, SURVEY_ID, StreamAnswer, StreamCall,
+pub(crate) use settings::LinkNote;
+pub use settings::{
+    ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,
+    StreamAnswer, StreamCall, UserFailure,
 };
 pub(crate) use supply::{ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, Rest};

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::config::Storage;
-use crate::group::{MetaGroup, ReplicaSeed};
+use kvorum_config::Storage;
+use kvorum_group::{MetaGroup, ReplicaSeed};
+
 use crate::replication::members::{Members, Recovery};
 use crate::replication::meta::Meta;
 use crate::replication::moves::Moves;
@@ -18,17 +19,28 @@ use crate::replication::supply::Supply;
 
 /// Everything that a node knows of its cluster, and can do in it. Each part uses only the parts before it.
 pub struct Replication {
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) routes: Arc<Routes>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) meta: Arc<Meta>,
-    pub(crate) settings: Arc<ClusterSettings>,
-    pub(crate) supply: Arc<Supply>,
-    pub(crate) reports: Arc<Reports>,
-    pub(crate) moves: Arc<Moves>,
-    pub(crate) members: Arc<Members>,
-    pub(crate) proxy: Arc<Proxy>,
-    pub(crate) readiness: Arc<Readiness>,
+    #[doc(hidden)]
+    pub replicas: Arc<Replicas>,
+    #[doc(hidden)]
+    pub routes: Arc<Routes>,
+    #[doc(hidden)]
+    pub peers: Arc<Peers>,
+    #[doc(hidden)]
+    pub meta: Arc<Meta>,
+    #[doc(hidden)]
+    pub settings: Arc<ClusterSettings>,
+    #[doc(hidden)]
+    pub supply: Arc<Supply>,
+    #[doc(hidden)]
+    pub reports: Arc<Reports>,
+    #[doc(hidden)]
+    pub moves: Arc<Moves>,
+    #[doc(hidden)]
+    pub members: Arc<Members>,
+    #[doc(hidden)]
+    pub proxy: Arc<Proxy>,
+    #[doc(hidden)]
+    pub readiness: Arc<Readiness>,
 }
 
 /// What a server has, and a proxy lacks.

@@ -8,27 +8,29 @@ use std::sync::atomic::AtomicU16;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_config::ConfigTable;
+use kvorum_config::tls::Tls;
+use kvorum_group::MetaState;
+use kvorum_raft::{Transport, check_level};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{
+    Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, Topology,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::cluster::{Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::config::ConfigTable;
-use crate::group::MetaState;
-use crate::raft::{Transport, check_level};
 use crate::replication::failure::Failure;
 use crate::replication::parts::Replication;
 use crate::replication::peers::{Contact, set_peers};
 use crate::replication::replicas::{Basis, all_groups};
 use crate::replication::routes::Leaders;
-use crate::tls::Tls;
 
 /// The least time between two copies of the topology, which changes several times for each slot that moves.
 const COPY_PAUSE: Duration = Duration::from_millis(5);
 /// A meta leader whose epoch stays behind the proxy's for this long was restored from an older copy.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) struct ProxyStart {
+pub struct ProxyStart {
     pub node: NodeId,
     pub announced: NodeInfo,
     pub topology: Topology,
@@ -41,7 +43,7 @@ pub(crate) struct ProxyStart {
     pub connections: mpsc::Receiver<(NodeId, bool)>,
 }
 
-pub(crate) struct ProxyRouter {
+pub struct ProxyRouter {
     replication: Arc<Replication>,
     hints: Hints,
     /// The epoch of each connected server's topology.

@@ -1,25 +1,27 @@
 //! The methods and functions that releases 0.1 to 0.3 made public. Each only calls a part, where it is described.
 //!
-//! Code in `src/` calls the parts. The attribute on the `impl` makes the lints of a test build enforce that.
+//! Our own code calls the parts. The attribute on the `impl` makes the lints of a test build enforce that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
-
-use crate::bootstrap::Newcomer;
-use crate::cluster::{
+use kvorum_config::Storage;
+use kvorum_config::tls::Tls;
+use kvorum_group::{Group, Heir, MoveOp, Observer, ProposeError};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_raft::{ChangeError, Channel, MembershipStatus, NodeLog, PeerState, Records, Space};
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_topology::{
     Absent, Address, ClusterStatus, ConfigChange, ConfigSource, ConfigValues, Event, FileRecord, GroupCount, GroupId,
     Hints, KeyState, Libraries, LibraryEdit, MetaOp, MetaOutcome, Move, MoveId, NodeId, NodeInfo, NodeMemory, Repeat,
     ReplicaId, StoredUsers, Topology, UserEdits,
 };
-use crate::config::Storage;
-use crate::group::{Group, Heir, MoveOp, Observer, ProposeError};
-use crate::metrics::NodeMetrics;
-use crate::raft::{ChangeError, Channel, MembershipStatus, NodeLog, PeerState, Records, Space};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::bootstrap::Newcomer;
 use crate::replication::gauges::sample_metrics;
 use crate::replication::members::ReplicaReport;
 use crate::replication::moves::{AwaitedSnapshot, CallMoveError, MoveAnswer};
@@ -28,8 +30,6 @@ use crate::replication::peers::{Question, check_resolvable};
 use crate::replication::reports::{LedGroup, SlotLoad};
 use crate::replication::routes::{Route, SlotRequests};
 use crate::replication::settings::{ConfigureError, LibraryFailure, UserFailure};
-use crate::slot::{KeySlot, Slot};
-use crate::tls::Tls;
 
 #[cfg_attr(test, deprecated = "inside this crate, call the part")]
 impl Replication {
@@ -501,7 +501,7 @@ pub async fn announce_address(replication: Arc<Replication>) {
 }
 
 pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>) {
-    let splits = replication.reports.clone().watch_splits(listed.clone(), crate::cluster::Purpose::FoundOrJoin);
+    let splits = replication.reports.clone().watch_splits(listed.clone(), kvorum_topology::Purpose::FoundOrJoin);
     tokio::join!(splits, replication.members.clone().find_peers(listed));
 }
 

@@ -6,18 +6,19 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use kvorum_command::op::KEY_BYTES_MAX;
+use kvorum_group::{CopyHead, GroupState, PairChange};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_raft::blocking;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_topology::{GroupId, LinkState};
+
 use super::error::LinkError;
 use super::planner::{Batch, Planner};
 use super::source::Source;
 use super::writer::Writer;
-use crate::cluster::{GroupId, LinkState};
-use crate::command::op::KEY_BYTES_MAX;
 use crate::files::Spool;
-use crate::group::{CopyHead, GroupState, PairChange};
-use crate::ledger::{Grant, Part};
-use crate::raft::blocking;
 use crate::replication::{Call, GroupCall, Label, Piece};
-use crate::slot::{Slot, SlotSet};
 
 const BATCH_BYTES_MIN: usize = 128 << 10;
 /// One change in a page holds a key and as many bytes of its value.

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{Counterpart, Errand, GroupId, Lineage, Login, MetaOp, Pairing, Promotion, Task, Topology};
 use tokio::time::Instant;
 
 use super::error::LinkError;
 use super::source::{Site, Source};
-use crate::cluster::{Counterpart, Errand, GroupId, Lineage, Login, MetaOp, Pairing, Promotion, Task, Topology};
-use crate::planted::{self, Bug};
 use crate::replication::{Answer, Call};
 
 const DEFINITIONS_INTERVAL: Duration = Duration::from_millis(200);

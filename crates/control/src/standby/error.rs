@@ -1,11 +1,12 @@
 //! Why a link makes no progress, and why an operator's order is refused.
 
-use crate::group::SupplyError;
+use kvorum_group::SupplyError;
+
 use crate::replication::{Delay, Failure};
 
 /// The link tries again after each of these, from what its group has logged.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LinkError {
+pub enum LinkError {
     #[error("cannot reach {address}: {reason}")]
     Unreachable { address: String, reason: String },
     #[error("{address} refuses the login, or does not allow its user `+standby ~*`: {message}")]
@@ -34,7 +35,7 @@ pub(crate) enum LinkError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OrderError {
+pub enum OrderError {
     #[error("the address must be redis://[[USER]:PASSWORD@]HOST[:PORT][,HOST[:PORT]...], or rediss:// for TLS")]
     Url,
     #[error("this cluster is not a standby")]

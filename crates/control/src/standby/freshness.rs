@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::group::PairState;
+use kvorum_group::PairState;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::GroupId;
 
 /// Beyond this, every other report of a group is dropped.
 const REPORTS_MAX: usize = 256;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kvorum_config::tls::{Connector, IdentityFiles, Stream};
+use kvorum_config::{Config, SourceUrl};
+use kvorum_protocol::encode_command;
+use kvorum_raft::blocking;
+use kvorum_topology::{Address, Login};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::error::{LinkError, OrderError};
-use crate::cluster::{Address, Login};
-use crate::config::{Config, SourceUrl};
-use crate::protocol::encode_command;
-use crate::raft::blocking;
 use crate::replication::ANSWER_BYTES_MAX;
-use crate::tls::{Connector, IdentityFiles, Stream};
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Longer than the source waits for one of its own nodes.
@@ -22,9 +22,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: u64 = 1024;
 
 /// Makes a line, which connects at its first call. The simulation has lines of its own.
-pub(crate) type Dial = Arc<dyn Fn(&Login, &Address) -> Box<dyn Line> + Send + Sync>;
+pub type Dial = Arc<dyn Fn(&Login, &Address) -> Box<dyn Line> + Send + Sync>;
 
-pub(crate) trait Line: Send + Sync {
+pub trait Line: Send + Sync {
     /// The reply to `STANDBY CALL request`. A line whose call has failed or was dropped is not used again.
     fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>>;
 }
@@ -36,14 +36,14 @@ struct TcpLine {
     stream: Option<BufReader<Stream>>,
 }
 
-pub(crate) fn dial_by_tcp(config: &Config) -> Dial {
+pub fn dial_by_tcp(config: &Config) -> Dial {
     let config = Arc::new(config.clone());
     Arc::new(move |login, address| {
         Box::new(TcpLine { config: config.clone(), login: login.clone(), address: address.clone(), stream: None })
     })
 }
 
-pub(crate) fn parse_login(url: &str) -> Result<Login, OrderError> {
+pub fn parse_login(url: &str) -> Result<Login, OrderError> {
     let (SourceUrl { has_tls, user, password, .. }, hosts) = SourceUrl::parse_cluster(url).ok_or(OrderError::Url)?;
     let addresses = hosts.into_iter().map(|one| Address { host: one.host, port: one.port }).collect();
     Ok(Login { addresses, user, password: password.map(|password| password.0), has_tls })

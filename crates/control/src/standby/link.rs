@@ -4,6 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{Group, Mode, PairChange, SupplyError, Track};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_topology::{GroupId, LinkState};
 use tokio::time::Instant;
 
 use super::copying::copy_wanted;
@@ -12,10 +16,6 @@ use super::freshness::Freshness;
 use super::planner::{Planner, Wait};
 use super::source::{Site, Source};
 use super::writer::Writer;
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, LinkState};
-use crate::group::{Group, Mode, PairChange, SupplyError, Track};
-use crate::ledger::{Grant, Part};
 use crate::replication::{Answer, Call, Delay, GroupCall, Label, Piece};
 
 /// Each poll costs the source a message per group, however little it brings.
@@ -199,7 +199,7 @@ impl Link {
             };
             // The extract, and the batches that are made of it.
             let held_bytes = round.grant.bytes().saturating_add((total_bytes as u64).saturating_mul(2));
-            if total_bytes > 2 * bytes_max + crate::raft::batch::BATCH_BYTES_MAX && !round.grant.try_resize(held_bytes)
+            if total_bytes > 2 * bytes_max + kvorum_raft::batch::BATCH_BYTES_MAX && !round.grant.try_resize(held_bytes)
             {
                 if round.extracts.iter().all(|(_, bytes)| bytes.len() <= bytes_max) {
                     return Err(Delay::Memory.into());

@@ -31,10 +31,10 @@ mod source;
 mod supervisor;
 mod writer;
 
-#[cfg(test)]
-pub(crate) use error::LinkError;
-pub(crate) use error::OrderError;
-#[cfg(test)]
-pub(crate) use line::{Dial, Line};
-pub(crate) use line::{dial_by_tcp, parse_login};
-pub(crate) use source::{Site, introduce};
+#[cfg(debug_assertions)]
+pub use error::LinkError;
+pub use error::OrderError;
+#[cfg(debug_assertions)]
+pub use line::{Dial, Line};
+pub use line::{dial_by_tcp, parse_login};
+pub use source::{Site, introduce};

@@ -1,9 +1,10 @@
 //! What an operator asks of a pair. Each order changes only the meta group's record, and is safe to repeat.
 
+use kvorum_config::SOURCE_ADDRESS_COUNT_MAX;
+use kvorum_topology::{Counterpart, Errand, LinkState, Login, Pairing, Promotion, Role, StandbyStatus, Task, Topology};
+
 use super::error::OrderError;
 use super::source::{Site, introduce};
-use crate::cluster::{Counterpart, Errand, LinkState, Login, Pairing, Promotion, Role, StandbyStatus, Task, Topology};
-use crate::config::SOURCE_ADDRESS_COUNT_MAX;
 
 /// A promotion begins only below this lag, since the source refuses writes until the standby has caught up.
 const LAG_MS_MAX: u64 = 5000;

@@ -4,12 +4,13 @@
 //! frozen slot, a flush during a move, and all ops under a seal. An entry of the source is never divided between
 //! batches, so readers see all of a transaction or none of it.
 
+use kvorum_command::Outline;
+use kvorum_command::op::{EntryFacts, OpCode};
+use kvorum_group::{ExtractedEntry, FollowOp, MoveOp, PairChange, PairState, StandbyOps, StreamStep, flushed_slots};
+use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
+use kvorum_topology::GroupId;
+
 use super::error::LinkError;
-use crate::cluster::GroupId;
-use crate::command::Outline;
-use crate::command::op::{EntryFacts, OpCode};
-use crate::group::{ExtractedEntry, FollowOp, MoveOp, PairChange, PairState, StandbyOps, StreamStep, flushed_slots};
-use crate::slot::{KeySlot, Slot, SlotSet};
 
 const ONE_GROUP: &str = "the source has one group, whose commands may span all slots, and this standby has several; give \
                          the source more groups and run `kvorum cluster follow --discard`, or found a standby with --groups 1";

@@ -4,16 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::Config;
+use kvorum_raft::known_level;
+use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
+
 use super::error::LinkError;
 use super::line::{Dial, Line};
-use crate::cluster::{Counterpart, GroupId, Lineage, Login};
-use crate::config::Config;
-use crate::raft::known_level;
 use crate::replication::{Answer, Call, LinkNote, Piece, Replication, Request, Rest};
 
 /// What the standby's code needs of its node.
 #[derive(Clone)]
-pub(crate) struct Site {
+pub struct Site {
     pub(super) replication: Arc<Replication>,
     pub(super) dial: Dial,
     /// Where copies are spooled.
@@ -37,7 +38,7 @@ struct Caller {
 }
 
 /// Asks a cluster for its lineage and its hash secret.
-pub(crate) async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) -> Result<Answer, LinkError> {
+pub async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) -> Result<Answer, LinkError> {
     Caller::default().call(dial, login, &Request { level: known_level(), expected, call: Call::Hello }).await
 }
 
@@ -46,7 +47,7 @@ impl Site {
         Self { replication, dial, directory: config.data_dir.clone(), free_bytes_min: config.disk_free_min.0 }
     }
 
-    pub(super) fn topology(&self) -> Arc<crate::cluster::Topology> {
+    pub(super) fn topology(&self) -> Arc<kvorum_topology::Topology> {
         self.replication.replicas.newest_topology()
     }
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use kvorum_group::{Group, Mode, PairChange};
+use kvorum_topology::{GroupId, Role, Topology};
 
 use super::errands::run_errands;
 use super::link::Link;
 use super::source::{Site, Source};
 use super::writer::Writer;
-use crate::cluster::{GroupId, Role, Topology};
-use crate::group::{Group, Mode, PairChange};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_command::Outline;
+use kvorum_command::op::OpCode;
+use kvorum_group::{FollowFence, FollowOp, Group, PairChange, PairState};
+use kvorum_runtime::ledger::signed;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::NodeMemory;
 use tokio::time::Instant;
 
 use super::error::LinkError;
 use super::planner::Batch;
 use super::source::Site;
-use crate::cluster::NodeMemory;
-use crate::command::Outline;
-use crate::command::op::OpCode;
-use crate::group::{FollowFence, FollowOp, Group, PairChange, PairState};
-use crate::ledger::signed;
-use crate::planted::{self, Bug};
 use crate::replication::Delay;
 
 /// Doubles with each look, since a look may rehearse the batch.
@@ -92,7 +92,7 @@ impl Writer {
         let (replicas, group, mut pause) = (&self.site.replication.replicas, &self.group, ROOM_PAUSE_MIN);
         let (began, is_copy) =
             (Instant::now(), Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE));
-        let grows = is_copy || Outline::all(&ops).any(|op| crate::command::grows(op.header.code));
+        let grows = is_copy || Outline::all(&ops).any(|op| kvorum_command::grows(op.header.code));
         loop {
             let delay = if group.refuses_writes() || !replicas.space().fits(ops.len() as u64) {
                 Delay::Disk

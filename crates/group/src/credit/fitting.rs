@@ -1,12 +1,12 @@
 //! Sums the bounds of an entry's ops, as long as they fit. Hot path.
 
 use bytes::Bytes;
+use kvorum_command::op::{self, EntryFacts};
+use kvorum_command::{Forecast, Outline, Peak, Precision, is_amplifying};
+use kvorum_keyspace::{Keyspace, Position, Scratch};
+use kvorum_protocol::Reply;
 
-use crate::command::op::{self, EntryFacts};
-use crate::command::{Forecast, Outline, Peak, Precision, is_amplifying};
-use crate::group::credit::room::{Room, needed_bytes};
-use crate::keyspace::{Keyspace, Position, Scratch};
-use crate::protocol::Reply;
+use crate::credit::room::{Room, needed_bytes};
 
 /// An entry that is being formed. An op that was not added may still make the bounds of later ops higher.
 #[derive(Debug)]

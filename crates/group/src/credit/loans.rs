@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-
-use crate::cluster::{GroupId, NodeId};
-use crate::ledger::{Grant, Ledger, Part};
 
 /// A loan ends when its leader has not named it for this long.
 const AGE_MAX: Duration = Duration::from_secs(3);
 
 /// What the leader of one group asks of its followers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Application {
+pub struct Application {
     pub applied_index: u64,
     /// The number and size of the loan; 0 bytes if it needs none.
     pub(super) number: u64,

@@ -16,6 +16,8 @@ mod offers;
 mod room;
 
 pub(crate) use fitting::Fitting;
-pub(crate) use loans::{Application, Loans};
-pub(crate) use offers::{Credit, Loan, Offer, Tally};
+pub use loans::Application;
+pub(crate) use loans::Loans;
+pub(crate) use offers::{Credit, Loan};
+pub use offers::{Offer, Tally};
 pub(crate) use room::{Room, Spare, needed_bytes};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Grant, signed};
+use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::collections::SortedMap;
-use crate::group::credit::loans::Application;
-use crate::group::credit::room::{Room, Spare};
-use crate::ledger::{Grant, signed};
+use crate::credit::loans::Application;
+use crate::credit::room::{Room, Spare};
 
 /// A peer is silent when a report has had no answer for this long.
 const SILENCE: Duration = Duration::from_millis(300);
@@ -26,7 +26,7 @@ const UNOFFERED_CREDIT_BYTES_MAX: i64 = 32 << 20;
 
 /// A node's answer to a leader's report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Offer {
+pub struct Offer {
     pub spare: Spare,
     /// That leader's groups in which the node has caught up, each with whether its loan is granted.
     pub groups: Vec<(GroupId, bool)>,
@@ -34,7 +34,7 @@ pub(crate) struct Offer {
 
 /// This node's counters at one moment. An offer is reduced by what they have risen since it was asked for.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Rises with each change of an application.
     number: u64,
     /// A full cache does not grow, but what it writes may take new pages all the same.
@@ -43,7 +43,7 @@ pub(crate) struct Tally {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Credit(Mutex<Books>);
+pub struct Credit(Mutex<Books>);
 
 #[derive(Debug, Default)]
 struct Books {
@@ -74,7 +74,7 @@ pub(crate) struct Loan {
 
 impl Credit {
     /// The group's room, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
-    pub fn room(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Room, bool) {
+    pub(crate) fn room(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Room, bool) {
         let (mut books, mut room, mut is_due) = (self.0.lock(), Room::local(own), false);
         books.tally.data_bytes = data_bytes;
         let (holders, now) = (books.holders.get(&group), Instant::now());
@@ -102,7 +102,7 @@ impl Credit {
     }
 
     /// Asks the group's followers for `bytes`, with the next report. `local` is this node's part of the loan.
-    pub fn borrow(self: &Arc<Self>, group: GroupId, bytes: u64, local: Grant) -> Loan {
+    pub(crate) fn borrow(self: &Arc<Self>, group: GroupId, bytes: u64, local: Grant) -> Loan {
         let mut books = self.0.lock();
         books.tally.number += 1;
         let number = books.tally.number;
@@ -200,9 +200,10 @@ impl Drop for Loan {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::Peak;
+    use kvorum_runtime::ledger::{Ledger, Part};
+
     use super::*;
-    use crate::command::Peak;
-    use crate::ledger::{Ledger, Part};
 
     const MB: u64 = 1 << 20;
     const PEER: NodeId = NodeId([7; 20]);

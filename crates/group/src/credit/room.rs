@@ -1,9 +1,8 @@
 //! The memory that one group's writes may use. Hot path.
 
+use kvorum_command::{Outline, Peak, grows};
+use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
-
-use crate::command::{Outline, Peak, grows};
-use crate::ledger::{Balance, signed};
 
 /// What a write that frees memory may take of a full node's reserve.
 const FREEING_BYTES_MAX: i64 = 4 << 20;
@@ -14,7 +13,7 @@ const ENTRY_COPIES: u64 = 2;
 
 /// What one node can take. Any figure may be negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spare {
+pub struct Spare {
     pub(super) free_bytes: i64,
     /// How much more data it can hold, if need be by evicting.
     pub(super) growth_bytes: i64,

@@ -9,19 +9,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use kvorum_command::ContentReader;
+use kvorum_keyspace::{Collection, KeptRecord, MemberHasher};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_search::{Allowance, Content, Definition, FieldValue, Shortage, Unlimited};
 use parking_lot::Mutex;
-
-use crate::clock::Timestamp;
-use crate::command::ContentReader;
-use crate::keyspace::{Collection, KeptRecord, MemberHasher};
-use crate::search::{Allowance, Content, Definition, FieldValue, Shortage, Unlimited};
-use crate::slot::KeySlot;
 
 /// The memory of one element of `Sums::expiries`, in nodes that are half full.
 const EXPIRY_BYTES: usize = 44;
 
 #[derive(Debug)]
-pub(crate) struct KeyContent {
+pub struct KeyContent {
     record: KeptRecord,
     ledger: Arc<Ledger>,
 }

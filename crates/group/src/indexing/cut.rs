@@ -14,15 +14,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_keyspace::{KeptRecord, KeyAddress, Keyspace, TakenMarks};
+use kvorum_protocol::slot::{KEY_SLOTS_PER_SLOT, KeySlot, Slot, SlotSet, Spread};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_search::Definition;
 
-use crate::clock::Timestamp;
-use crate::collections::{CollectTree, SortedMap};
-use crate::group::indexing::content::Ledger;
-use crate::group::indexing::missed::Missed;
-use crate::group::indexing::suspensions::Obstacle;
-use crate::keyspace::{KeptRecord, KeyAddress, Keyspace, TakenMarks};
-use crate::search::Definition;
-use crate::slot::{KEY_SLOTS_PER_SLOT, KeySlot, Slot, SlotSet, Spread};
+use crate::indexing::content::Ledger;
+use crate::indexing::missed::Missed;
+use crate::indexing::suspensions::Obstacle;
 
 /// The due keys that one cut takes for each index.
 const DUE_KEYS_MAX: usize = 2048;
@@ -33,7 +33,7 @@ const BACKFILL_BYTES_MAX: u64 = 2 << 20;
 
 /// Names one definition for good: ids are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct IndexId(pub u64);
+pub struct IndexId(pub u64);
 
 pub(crate) type Definitions = SortedMap<IndexId, Arc<Definition>>;
 

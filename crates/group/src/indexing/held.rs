@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_keyspace::KeptRecord;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_search::{Index, Prepared, Shortage};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Semaphore;
 
-use crate::group::indexing::content::KeyContent;
-use crate::group::indexing::cut::{Attempt, Extent, IndexCut, Shortfall};
-use crate::group::indexing::purse::Purse;
-use crate::group::indexing::suspensions::Obstacle;
-use crate::keyspace::KeptRecord;
-use crate::search::{Index, Prepared, Shortage};
-use crate::slot::KeySlot;
+use crate::indexing::content::KeyContent;
+use crate::indexing::cut::{Attempt, Extent, IndexCut, Shortfall};
+use crate::indexing::purse::Purse;
+use crate::indexing::suspensions::Obstacle;
 
 /// How long a cut waits for the queries of one index before it goes on without that index.
 const PATIENCE: Duration = Duration::from_millis(2);
@@ -66,8 +66,9 @@ impl Guarded {
             return Some(self.held.write());
         }
         // A simulation has no other threads, so chance stands in for a slow query.
-        #[cfg(test)]
-        if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(8) {
+        #[cfg(debug_assertions)]
+        if kvorum_runtime::clock::simulated::clocks().is_some() && kvorum_runtime::random::draw_u64().is_multiple_of(8)
+        {
             return None;
         }
         loop {

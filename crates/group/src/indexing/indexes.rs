@@ -7,18 +7,18 @@
 
 use std::sync::Arc;
 
+use kvorum_protocol::slot::SlotSet;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_search::{Index, IndexStats};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::clock::Timestamp;
-use crate::collections::SortedMap;
-use crate::group::indexing::content::{KeyContent, Ledger};
-use crate::group::indexing::cut::{Attempt, Cut, Entered, Extent, IndexCut, IndexId, Shortfall};
-use crate::group::indexing::held::{Document, Guarded, Held, prepare};
-use crate::group::indexing::purse::Purse;
-use crate::planted::{self, Bug};
-use crate::search::{Index, IndexStats};
-use crate::slot::SlotSet;
+use crate::indexing::content::{KeyContent, Ledger};
+use crate::indexing::cut::{Attempt, Cut, Entered, Extent, IndexCut, IndexId, Shortfall};
+use crate::indexing::held::{Document, Guarded, Held, prepare};
+use crate::indexing::purse::Purse;
 
 /// The steps of upkeep that one call takes for each index.
 const UPKEEP_STEPS_MAX: usize = 32;
@@ -70,7 +70,7 @@ pub(crate) struct Need {
 
 /// The fields that a search needs, while those that FT.ALTER has added are being filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fields {
+pub enum Fields {
     /// A query that looks up another field fails with `SearchError::Unfilled`.
     Filled,
     All,

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keyspace::{DIRTY_KEYS_MAX, Key, TakenMarks};
-use crate::search::Definition;
-use crate::slot::KeySlot;
+use kvorum_keyspace::{DIRTY_KEYS_MAX, Key, TakenMarks};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_search::Definition;
 
 /// The proposer waits while this many keys are dirty. The margin to the keyspace's limit is for the entries in
 /// flight, and for followers, which never wait.

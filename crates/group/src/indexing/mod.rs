@@ -32,11 +32,13 @@ mod suspensions;
 mod tests;
 
 pub(crate) use content::KeyContent;
-pub(crate) use cut::{Cut, Cutter, Definitions, IndexId, Room, Shortfall};
+pub use cut::IndexId;
+pub(crate) use cut::{Cut, Cutter, Definitions, Room, Shortfall};
 pub(crate) use footprint::{Footprint, Sizes};
-pub(crate) use indexes::{Fields, Lack, Need, Upkept};
+pub use indexes::Fields;
+pub(crate) use indexes::{Lack, Need, Upkept};
 pub(crate) use missed::BACKLOG_KEYS_MAX;
-pub(crate) use purse::Purse;
+pub use purse::Purse;
 pub(crate) use shared::{Indexing, backlog_bytes_max};
 pub(crate) use space::{Evictable, Space, Verdict, Wait};
 pub(crate) use suspensions::{Obstacle, Phase, StoredSuspension, Suspensions};

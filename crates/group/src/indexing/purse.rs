@@ -6,12 +6,12 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use crate::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
-use crate::search::{Allowance, Shortage};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
+use kvorum_search::{Allowance, Shortage};
 
 const BATCH_BYTES: usize = 256 << 10;
 
-pub(crate) struct Purse {
+pub struct Purse {
     grant: RefCell<Grant>,
     spent_bytes: Cell<usize>,
     /// What may be spent without asking the ledger.
@@ -25,7 +25,7 @@ impl Purse {
     }
 
     /// For small jobs that repeat, and that keep their memory.
-    pub fn empty(ledger: &Arc<Ledger>) -> Self {
+    pub(crate) fn empty(ledger: &Arc<Ledger>) -> Self {
         Self { grant: Grant::new(ledger, Part::Search).into(), spent_bytes: 0.into(), left_bytes: 0.into() }
     }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use kvorum_runtime::collections::SortedMap;
+use kvorum_search::Definition;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::collections::SortedMap;
-use crate::group::indexing::cut::{Definitions, IndexId};
-use crate::group::indexing::indexes::Indexes;
-use crate::group::indexing::suspensions::Phase;
-use crate::search::Definition;
+use crate::indexing::cut::{Definitions, IndexId};
+use crate::indexing::indexes::Indexes;
+use crate::indexing::suspensions::Phase;
 
 /// The proposer waits while this many bytes are dirty.
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use kvorum_runtime::ledger::{Balance, Part, signed};
 use tokio::time::Instant;
 
-use crate::group::indexing::shared::step_bytes;
-use crate::ledger::{Balance, Part, signed};
+use crate::indexing::shared::step_bytes;
 
 /// A backfill may exceed `maxmemory` by this part plus these bytes.
 const EXCESS_PART: u64 = 32;

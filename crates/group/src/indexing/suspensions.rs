@@ -10,16 +10,16 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_keyspace::{Keyspace, ValueType};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::signed;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::collections::SortedMap;
-use crate::group::indexing::cut::IndexId;
-use crate::group::indexing::space::{Evictable, Space};
-use crate::keyspace::{Keyspace, ValueType};
-use crate::ledger::signed;
-use crate::slot::KeySlot;
+use crate::indexing::cut::IndexId;
+use crate::indexing::space::{Evictable, Space};
 
 /// The rest after a suspension doubles with each failed attempt.
 const REST_MIN: Duration = Duration::from_secs(1);

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::op::{self, EntryFacts};
+use kvorum_command::{OpRuns, Target, key_slots_of, table};
+use kvorum_keyspace::types::hash::Hash;
+use kvorum_keyspace::types::json::Document;
+use kvorum_keyspace::{
+    DIRTY_KEYS_MAX, DefragmentCursor, Delta, Dice, Encoded, Entry, HashSecret, Keyspace, Lookup, Position, Relocation,
+    Scratch, SlotState, Time, Value, ValueType,
+};
+use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
+use kvorum_protocol::{OwnedArgs, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_search::{Allowance, Budget, Definition, Index, Request, SearchError};
+use kvorum_topology::LATEST_LEVEL;
 
 use super::cut::Attempt;
 use super::indexes::Indexes;
 use super::*;
-use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
-use crate::command::op::{self, EntryFacts};
-use crate::command::{OpRuns, Target, key_slots_of, table};
-use crate::keyspace::types::hash::Hash;
-use crate::keyspace::types::json::Document;
-use crate::keyspace::{
-    DIRTY_KEYS_MAX, DefragmentCursor, Delta, Dice, Encoded, Entry, HashSecret, Keyspace, Lookup, Position, Relocation,
-    Scratch, SlotState, Time, Value, ValueType,
-};
-use crate::ledger::Ledger;
-use crate::protocol::{OwnedArgs, Reply};
-use crate::search::{Allowance, Budget, Definition, Index, Request, SearchError};
-use crate::slot::{KeySlot, Slot, SlotSet};
 
 const HASHES: IndexId = IndexId(1);
 const DOCUMENTS: IndexId = IndexId(2);
@@ -119,7 +119,7 @@ impl Replica {
     /// Takes a cut on a node that has only `bytes` left.
     fn cut_within(&mut self, bytes: usize) {
         let memory = Purse::new(&Arc::new(Ledger::new(1, None)));
-        memory.spend(crate::ledger::ASKED_BYTES_MIN as usize - bytes).expect("so much needs no grant");
+        memory.spend(kvorum_runtime::ledger::ASKED_BYTES_MIN as usize - bytes).expect("so much needs no grant");
         self.cut_with(AMPLE, &memory);
     }
 
@@ -166,7 +166,7 @@ impl Replica {
         let request = Request::parse(&self.definitions[&id], &words(&request)).expect("the query is valid");
         let search = |indexes: &[&Index<KeyContent>], slots: &SlotSet| {
             let part = indexes[0]
-                .search(&request, slots, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+                .search(&request, slots, &Budget { is_over: &|| false, memory: &kvorum_search::Unlimited })
                 .expect("it has no limit");
             assert_eq!(part.total, part.rows.len() as u64);
             part.rows.into_iter().map(|row| (row.key, row.fields)).collect()
@@ -441,7 +441,7 @@ fn an_altered_index_answers_for_its_old_fields_while_the_new_one_is_filled() {
     assert_eq!(replica.compare(id, "while it is filled"), Some(3));
     let request = Request::parse(&replica.definitions[&id], &words("@t4:{red}")).expect("the query is valid");
     let search = |indexes: &[&Index<KeyContent>], slots: &SlotSet| {
-        indexes[0].search(&request, slots, &Budget { is_over: &|| false, memory: &crate::search::Unlimited })
+        indexes[0].search(&request, slots, &Budget { is_over: &|| false, memory: &kvorum_search::Unlimited })
     };
     assert!(matches!(replica.indexes.read(&[id], &replica.need(), search), Ok((_, Err(SearchError::Unfilled)))));
     assert_eq!(replica.indexes.lack(&[id], &Need { fields: Fields::All, ..replica.need() }), Some(Lack::Backfill));

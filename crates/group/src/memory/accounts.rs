@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kvorum_command::OpCode;
+use kvorum_config::{ConfigTable, EvictionPolicy};
+use kvorum_keyspace::{Counters, MarkSettings, Policy, Ranking, Turnover};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Balance, Ledger};
+use kvorum_runtime::platform::MemoryGauge;
+use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::collections::SortedMap;
-use crate::command::OpCode;
-use crate::config::{ConfigTable, EvictionPolicy};
-use crate::group::credit::{Application, Credit, Loans, Offer, Room, Spare};
-use crate::group::indexing::Suspensions;
-use crate::group::memory::shares::{self, Demand, GroupUse, NodeUse};
-use crate::group::state_machine::{CatchUp, GroupState, Sweep};
-use crate::keyspace::{Counters, MarkSettings, Policy, Ranking, Turnover};
-use crate::ledger::{Balance, Ledger};
-use crate::platform::MemoryGauge;
+use crate::credit::{Application, Credit, Loans, Offer, Room, Spare};
+use crate::indexing::Suspensions;
+use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
+use crate::state_machine::{CatchUp, GroupState, Sweep};
 
 /// A peer that has not reported for this long is left out, since it is down or cut off.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ pub struct Report {
 #[derive(Debug)]
 pub struct Account {
     pub state: Arc<GroupState>,
-    pub(in crate::group) leads: watch::Receiver<bool>,
+    pub(crate) leads: watch::Receiver<bool>,
     /// The replica is replaying old entries, which do not advance the tick.
     pub is_replaying: AtomicBool,
     /// As of the last [`MemoryAccounts::room`]. Only then does a write have to look at the room before it is proposed.
@@ -79,15 +79,19 @@ pub struct MemoryAccounts {
     /// Notified when peers should hear of this node's memory use before the next periodic report.
     pub report_due: Notify,
     pub catch_up: Arc<CatchUp>,
-    pub(crate) is_limit_suspended: AtomicBool,
-    pub(crate) ledger: Arc<Ledger>,
-    pub(crate) credit: Arc<Credit>,
+    #[doc(hidden)]
+    pub is_limit_suspended: AtomicBool,
+    #[doc(hidden)]
+    pub ledger: Arc<Ledger>,
+    #[doc(hidden)]
+    pub credit: Arc<Credit>,
     /// What a cache evicts down to by this node's capacity. 0 while no node is half full, which spares small caches the
     /// bookkeeping, and 0 if nothing is evicted.
     cache_bytes: AtomicU64,
     pub(crate) suspensions: Suspensions,
     /// Set before any replica starts, if this node spills.
-    pub(crate) sweep: OnceLock<Arc<Sweep>>,
+    #[doc(hidden)]
+    pub sweep: OnceLock<Arc<Sweep>>,
     does_any_peer_spill: AtomicBool,
 }
 
@@ -151,7 +155,8 @@ impl MemoryAccounts {
     }
 
     /// This node's answer to the leader of these groups.
-    pub(crate) fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
+    #[doc(hidden)]
+    pub fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
         // § A stalled replica leaves no memory free, so the other replicas would stop their groups' writes for good.
         let applications = if self.catch_up.is_stalled() || self.stands_aside() { &[] } else { applications };
         let (mut books, mut groups) = (self.books.lock(), Vec::new());
@@ -232,17 +237,20 @@ impl MemoryAccounts {
         }
     }
 
-    pub(crate) fn maxmemory_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn maxmemory_bytes(&self) -> u64 {
         if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
     }
 
     /// The data and indexes of this node's replicas.
-    pub(crate) fn used_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn used_bytes(&self) -> u64 {
         self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
     }
 
     /// The part of [`Self::used_bytes`] that the policy may not evict.
-    pub(crate) fn kept_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn kept_bytes(&self) -> u64 {
         let (policy, books) = (self.policy(), self.books.lock());
         // Spared strings are evicted after all if the spill disk fills before the memory does.
         let balance = self.ledger.balance();
@@ -254,7 +262,8 @@ impl MemoryAccounts {
     }
 
     /// The slots that are arriving or frozen. They take from the capacity, but not from `maxmemory`.
-    pub(crate) fn moving_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn moving_bytes(&self) -> u64 {
         self.books.lock().moving_bytes()
     }
 
@@ -302,7 +311,8 @@ impl MemoryAccounts {
     }
 
     /// See [`Sweep::stands_aside`].
-    pub(crate) fn stands_aside(&self) -> bool {
+    #[doc(hidden)]
+    pub fn stands_aside(&self) -> bool {
         self.sweep.get().is_some_and(|sweep| sweep.stands_aside.load(Relaxed))
     }
 
@@ -312,7 +322,8 @@ impl MemoryAccounts {
 
     /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node
     /// spills, and its disk is not overfull.
-    pub(crate) fn spill_room_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn spill_room_bytes(&self) -> Option<u64> {
         let balance = self.sweep.get().filter(|sweep| !sweep.is_overfull()).map(|_| self.ledger.balance())?;
         let bytes_max = Some(self.maxmemory_bytes()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
@@ -333,7 +344,8 @@ impl MemoryAccounts {
         }
     }
 
-    pub(crate) fn hear_spill_room(&self, peer: NodeId, bytes: Option<u64>) {
+    #[doc(hidden)]
+    pub fn hear_spill_room(&self, peer: NodeId, bytes: Option<u64>) {
         let rooms = &mut self.books.lock().spill_rooms;
         match bytes {
             Some(bytes) => rooms.insert(peer, bytes),
@@ -443,7 +455,8 @@ impl MemoryAccounts {
     }
 
     /// Like [`Self::hear`], for a peer whose reported limit may be its capacity.
-    pub(crate) fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
+    #[doc(hidden)]
+    pub fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
         let mut books = self.books.lock();
         if report.tick > books.tick {
             (books.tick, books.turnover) = (report.tick, Turnover::default());

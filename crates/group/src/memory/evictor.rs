@@ -5,13 +5,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::clock::Boottime;
-use crate::command::{eviction_code, plan_eviction};
-use crate::group::memory::accounts::{Account, MemoryAccounts};
-use crate::group::memory::shares::Demand;
-use crate::group::proposal::Chunk;
-use crate::keyspace::{KeyAddress, Picker};
-use crate::protocol::Protocol;
+use kvorum_command::{eviction_code, plan_eviction};
+use kvorum_keyspace::{KeyAddress, Picker};
+use kvorum_protocol::Protocol;
+use kvorum_runtime::clock::Boottime;
+
+use crate::memory::accounts::{Account, MemoryAccounts};
+use crate::memory::shares::Demand;
+use crate::proposal::Chunk;
 
 #[derive(Debug)]
 pub struct Evictor {

@@ -8,9 +8,8 @@
 //! A group with less than a quarter of the greatest weight is *light* and evicts nothing. When its writes have used up
 //! the headroom, they wait for the other groups.
 
+use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::GroupId;
 
 const HEADROOM_PART: u64 = 100;
 /// A group is light below this fraction of the weight of the node's heaviest group.

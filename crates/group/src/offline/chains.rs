@@ -4,7 +4,7 @@
 //! chain, and the next chain can be replayed only from a snapshot. By Raft's log matching property, an id identifies an
 //! entry and all entries before it.
 
-use crate::raft::LogId;
+use kvorum_raft::LogId;
 
 #[derive(Debug, Default)]
 pub struct Chains {
@@ -132,8 +132,9 @@ impl Chain {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_raft::LeaderId;
+
     use super::*;
-    use crate::raft::LeaderId;
 
     /// `TERM.INDEX` is an entry, with `!` a late one, and with `=` the log's last. `-INDEX` truncates and `?` is a gap.
     /// Returns the entries to be recovered, chain by chain.

@@ -5,18 +5,19 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::group::{GroupState, Head, Sweep, apply_entry, newest_bucket, restore_offline};
-use crate::keyspace::{HashSecret, Keyspace};
-use crate::ledger::POLL_INTERVAL;
+use kvorum_keyspace::{HashSecret, Keyspace};
+use kvorum_raft::log::{Salvaged, salvage};
+use kvorum_raft::{Entry, LogId, named};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::POLL_INTERVAL;
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, ReplicaId};
+
 use crate::offline::chains::Chain;
 use crate::offline::directory::{Directory, Source, flush_stamp_of};
 use crate::offline::end::RecoveryEnd;
-use crate::raft::log::{Salvaged, salvage};
-use crate::raft::{Entry, LogId, named};
-use crate::random;
+use crate::{GroupState, Head, Sweep, apply_entry, newest_bucket, restore_offline};
 
 pub struct Replay<'a> {
     pub source: Source<'a>,

@@ -5,19 +5,19 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use kvorum_command::{OpCode, Outline};
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
+use kvorum_raft::{Entry, LOG_DIRECTORY, LogId, Membership, NodeFile, batch, named};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, MoveId, Topology};
 use openraft::EntryPayload;
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MoveId, Topology};
-use crate::collections::SortedMap;
-use crate::command::{OpCode, Outline};
-use crate::group::MoveOp;
+use crate::MoveOp;
 use crate::offline::chains::{Chain, Chains};
 use crate::offline::end::RecoveryEnd;
 use crate::offline::files::{StoredSnapshot, open_segments, open_snapshots};
-use crate::raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
-use crate::raft::{Entry, LOG_DIRECTORY, LogId, Membership, NodeFile, batch, named};
-use crate::slot::Slot;
 
 /// How many damaged places of one log are named.
 const DAMAGE_COUNT_MAX: usize = 8;

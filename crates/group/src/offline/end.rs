@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::GroupId;
 
 /// By default, at the end of each log.
 #[derive(Debug, Default)]
-pub(crate) struct RecoveryEnd {
+pub struct RecoveryEnd {
     /// The last time to be recovered, in all groups.
     pub time: Option<Timestamp>,
     /// For some groups, the index of the first entry that is left out.

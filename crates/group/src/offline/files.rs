@@ -7,12 +7,13 @@ use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
-use crate::clock::Timestamp;
-use crate::collections::SortedMap;
-use crate::group::retention::replica_of;
-use crate::raft::log::{HISTORY_DIRECTORY, LogKey, StoredSegment, first_lsn, mark_open, parse_retired};
-use crate::raft::snapshot::SnapshotReader;
-use crate::raft::{GROUPS_DIRECTORY, LOG_DIRECTORY, named};
+use kvorum_raft::log::{HISTORY_DIRECTORY, LogKey, StoredSegment, first_lsn, mark_open, parse_retired};
+use kvorum_raft::snapshot::SnapshotReader;
+use kvorum_raft::{GROUPS_DIRECTORY, LOG_DIRECTORY, named};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+
+use crate::retention::replica_of;
 
 /// How many times a folder is listed again if its files keep disappearing.
 const LISTINGS_MAX: usize = 8;

@@ -21,5 +21,5 @@ mod owners;
 mod recovery;
 mod topology;
 
-pub(crate) use end::RecoveryEnd;
-pub(crate) use recovery::{GroupCopy, Salvage, SalvageError, salvage_directories};
+pub use end::RecoveryEnd;
+pub use recovery::{GroupCopy, Salvage, SalvageError, salvage_directories};

@@ -4,9 +4,10 @@
 //! § A slot comes from exactly one group: its owner after the latest committed move. Move ids only rise, so the groups'
 //! claims can be put in order without comparing their clocks.
 
-use crate::cluster::{GroupId, MoveId, MoveState, Topology};
-use crate::group::{Held, SlotTable};
-use crate::slot::Slot;
+use kvorum_protocol::slot::Slot;
+use kvorum_topology::{GroupId, MoveId, MoveState, Topology};
+
+use crate::{Held, SlotTable};
 
 pub struct Claimant {
     pub group: GroupId,
@@ -59,9 +60,10 @@ fn choose(
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::group::{Attempt, MoveOp, Outcome, checksum_of};
+    use crate::{Attempt, MoveOp, Outcome, checksum_of};
 
     #[test]
     fn a_moving_slot_comes_from_its_owner_wherever_the_copies_end() {

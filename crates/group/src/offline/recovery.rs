@@ -7,19 +7,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{io, slice, thread};
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::config::Storage;
-use crate::group::{Held, SlotTable, Sweep};
-use crate::keyspace::{HashSecret, Image};
+use kvorum_config::Storage;
+use kvorum_keyspace::{HashSecret, Image};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{GroupId, Topology};
+
 use crate::offline::copies::{Blank, Choice, Obstacle, Replay, choose, finish_replays};
 use crate::offline::directory::{Adoption, Directory};
 use crate::offline::end::RecoveryEnd;
 use crate::offline::files::has_history_before;
 use crate::offline::owners::{Claimant, has_source_let_go, supplier_of};
 use crate::offline::topology::replay_topology;
-use crate::slot::SlotSet;
+use crate::{Held, SlotTable, Sweep};
 
 /// Each thread reads the log once for its groups.
 const THREAD_COUNT_MAX: usize = 4;
@@ -28,7 +29,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// A margin between two clocks: files are retired by the node's clock, and entries are stamped by their group's.
 const CLOCK_MARGIN_MS: i64 = 1000;
 
-pub(crate) struct Salvage {
+pub struct Salvage {
     pub topology: Topology,
     pub copies: Vec<GroupCopy>,
     /// The damage that was found, and the data that is known to be missing.
@@ -37,7 +38,7 @@ pub(crate) struct Salvage {
     has_gaps: bool,
 }
 
-pub(crate) struct GroupCopy {
+pub struct GroupCopy {
     pub group: GroupId,
     pub directory: PathBuf,
     /// The stamp of the last entry that was applied.
@@ -70,7 +71,7 @@ pub enum SalvageError {
 ///
 /// § Files that were retired before that time are opened only if the others have gaps. A running node must be able to
 /// free their space meanwhile.
-pub(crate) fn salvage_directories(
+pub fn salvage_directories(
     paths: &[PathBuf],
     wanted: SlotSet,
     end: &RecoveryEnd,

@@ -3,9 +3,10 @@
 
 use std::cmp::Reverse;
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, Topology};
-use crate::group::meta::MetaContent;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{GroupId, Topology};
+
+use crate::meta::MetaContent;
 use crate::offline::chains::Chain;
 use crate::offline::directory::{Directory, Source};
 

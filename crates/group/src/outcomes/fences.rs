@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::group::outcomes::ticket::{CallId, CallTicket};
+use crate::outcomes::ticket::{CallId, CallTicket};
 
 /// With this many fenced origins, their fences are replaced by a single fence against all calls sent so far.
 const ORIGIN_COUNT_MAX: usize = 4096;

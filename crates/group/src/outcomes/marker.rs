@@ -4,13 +4,13 @@
 //! § A marker is not an op and takes no op number, because op numbers seed SPOP.
 
 use bytes::Bytes;
+use kvorum_command::{Run, Target, table};
+use kvorum_keyspace::ValueType;
+use kvorum_protocol::OwnedArgs;
+use kvorum_protocol::slot::KeySlot;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Run, Target, table};
-use crate::group::outcomes::ticket::CallId;
-use crate::keyspace::ValueType;
-use crate::protocol::OwnedArgs;
-use crate::slot::KeySlot;
+use crate::outcomes::ticket::CallId;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Marker {

@@ -23,6 +23,8 @@ mod ticket;
 
 pub(crate) use fences::Fences;
 pub(crate) use marker::{Awaited, MarkedRead, Marker, MarkerKind};
-pub(crate) use reply_room::ReplyRoom;
-pub(crate) use table::{CallOutcome, Finding, OUTCOME_BYTES_MAX, OutcomeTable};
-pub(crate) use ticket::{CallId, CallTicket, Floor, TICKET_LEVEL, ballot_of};
+pub use reply_room::ReplyRoom;
+pub(crate) use table::OutcomeTable;
+pub use table::{CallOutcome, Finding, OUTCOME_BYTES_MAX};
+pub(crate) use ticket::ballot_of;
+pub use ticket::{CallId, CallTicket, Floor, TICKET_LEVEL};

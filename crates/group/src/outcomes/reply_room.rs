@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use crate::ledger::{Grant, Ledger, Part, signed};
-use crate::protocol::ReplyMeter;
+use kvorum_protocol::ReplyMeter;
+use kvorum_runtime::ledger::{Grant, Ledger, Part, signed};
 
 /// A reply above this part of the free memory is not copied again as it grows.
 const COPIED_PART: u64 = 32;
 
 #[derive(Debug)]
-pub(crate) enum ReplyRoom {
+pub enum ReplyRoom {
     /// The reply of a read or of an evaluation, which can still be an error.
     Refusable(Arc<Ledger>),
     /// The reply of a committed write. It may use what was promised to it, and a part of the reserve.
@@ -50,8 +50,9 @@ impl ReplyMeter for ReplyRoom {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::{Protocol, Reply};
+
     use super::*;
-    use crate::protocol::{Protocol, Reply};
 
     #[test]
     fn only_a_committed_reply_may_use_the_reserve_and_a_refused_reply_is_taken_back() {

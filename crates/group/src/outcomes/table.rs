@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use kvorum_protocol::{Protocol, Replies, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Timestamp;
-use crate::group::outcomes::reply_room::ReplyRoom;
-use crate::group::outcomes::ticket::{CallId, CallTicket};
-use crate::ledger::Ledger;
-use crate::planted::{self, Bug};
-use crate::protocol::{Protocol, Replies, Reply};
+use crate::outcomes::reply_room::ReplyRoom;
+use crate::outcomes::ticket::{CallId, CallTicket};
 
 /// Limit on the replies that are kept for one call, and on a note.
 pub const OUTCOME_BYTES_MAX: usize = 4 << 20;
@@ -83,7 +83,7 @@ struct Kept {
 
 impl CallOutcome {
     /// Keeps as many of the first replies as fit in `OUTCOME_BYTES_MAX`. A complete outcome has `count` replies.
-    pub(in crate::group) fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> Self {
+    pub(crate) fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> Self {
         let Some(note) = note else { return Self::default() };
         let (mut start, mut bytes, mut kept_ends) = (0, 0, Vec::with_capacity(count));
         for end in ends.iter().take(count).map(|end| *end as usize) {

@@ -1,9 +1,8 @@
 //! What an origin sends with a call that may write, so that it can ask for the outcome later.
 
+use kvorum_raft::LeaderId;
+use kvorum_topology::{Ballot, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::{Ballot, GroupId, ReplicaId};
-use crate::raft::LeaderId;
 
 /// The feature level of tickets and markers.
 pub const TICKET_LEVEL: u16 = 3;

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::clock::Timestamp;
+use kvorum_runtime::clock::Timestamp;
 
 /// At most one time per key, by the group's clock.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::group::proposal::inflights::Window;
+use crate::proposal::inflights::Window;
 
 /// How many entries are proposed in the time that one commit takes.
 const ENTRIES_PER_COMMIT: u32 = 4;
@@ -37,9 +37,9 @@ impl Cadence {
             self.has_time_to_spare =
                 before.is_none_or(|(began, earlier)| busy.saturating_sub(earlier) * BUSY_PART < now - began);
             // Work takes no time in a simulation, so choose at random, or a busy worker would never be tested.
-            #[cfg(test)]
-            if crate::clock::simulated::clocks().is_some() {
-                self.has_time_to_spare = crate::random::draw_u64().is_multiple_of(2);
+            #[cfg(debug_assertions)]
+            if kvorum_runtime::clock::simulated::clocks().is_some() {
+                self.has_time_to_spare = kvorum_runtime::random::draw_u64().is_multiple_of(2);
             }
         }
         self.has_time_to_spare
@@ -66,7 +66,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::group::proposal::inflights::InFlight;
+    use crate::proposal::inflights::InFlight;
 
     #[tokio::test(start_paused = true)]
     async fn entries_follow_four_to_a_commit_unless_the_worker_is_busy_or_an_attempt_is_in_flight() {

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::op::{self, OpWriter};
+use kvorum_command::{Job, OpCode, Outline, Row, Target, WireError};
+use kvorum_keyspace::Marking;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, OwnedArgs, Protocol, Replies};
+use kvorum_raft::MESSAGE_BYTES_MAX;
+use kvorum_raft::batch::{self, BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
+use kvorum_raft::log::WriteTrace;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::FIRST_LEVEL;
 
-use crate::clock::Timestamp;
-use crate::cluster::FIRST_LEVEL;
-use crate::command::op::{self, OpWriter};
-use crate::command::{Job, OpCode, Outline, Row, Target, WireError};
-use crate::group::outcomes::{Awaited, CallTicket};
-use crate::group::proposal::cue::Cue;
-use crate::group::proposal::evaluation::Evaluation;
-use crate::keyspace::Marking;
-use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
-use crate::raft::MESSAGE_BYTES_MAX;
-use crate::raft::batch::{self, BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
-use crate::raft::log::WriteTrace;
-use crate::slot::KeySlot;
+use crate::outcomes::{Awaited, CallTicket};
+use crate::proposal::cue::Cue;
+use crate::proposal::evaluation::Evaluation;
 
 /// A chunk whose first command is at least this long is laid out so that it can become an entry without being copied.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
@@ -57,30 +57,30 @@ pub enum Item {
 
 #[derive(Debug)]
 pub struct Chunk {
-    pub(in crate::group) protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// The highest feature level that its ops may have.
-    pub(in crate::group) level: u16,
+    pub(crate) level: u16,
     /// Encoded ops, back to back, behind `room`.
-    pub(in crate::group) ops: BytesMut,
+    pub(crate) ops: BytesMut,
     /// Bytes reserved at the start of `ops` for an entry's header. If the chunk is alone in its entry, `ops` becomes
     /// the entry without being copied.
     room: usize,
     /// The database of the chunk's reads, and of the ops that are added next.
-    pub(in crate::group) database: u8,
+    pub(crate) database: u8,
     /// The chunk is one attempt of this waiter.
-    pub(in crate::group) waiter: Option<WaiterId>,
+    pub(crate) waiter: Option<WaiterId>,
     /// Set for a waiter's later attempts, unless a key of the wrong type should end the command.
-    pub(in crate::group) awaited: Option<Box<Awaited>>,
-    pub(in crate::group) mark: Option<Box<Mark>>,
-    pub(in crate::group) fence: Option<Box<FollowFence>>,
-    pub(in crate::group) op_count: u32,
-    pub(in crate::group) items: Vec<Item>,
+    pub(crate) awaited: Option<Box<Awaited>>,
+    pub(crate) mark: Option<Box<Mark>>,
+    pub(crate) fence: Option<Box<FollowFence>>,
+    pub(crate) op_count: u32,
+    pub(crate) items: Vec<Item>,
     /// The chunk's entry is synced in every fsync mode.
-    pub(in crate::group) durable: bool,
+    pub(crate) durable: bool,
     /// An op may follow the compaction rules of a time series.
-    pub(in crate::group) follows_links: bool,
+    pub(crate) follows_links: bool,
     /// A ride-along read may take long under its locks.
-    pub(in crate::group) has_long_read: bool,
+    pub(crate) has_long_read: bool,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -88,12 +88,13 @@ pub struct Chunk {
     /// The entry that last answered a chunk of the same connection; see `group/proposal/group_commit.rs`.
     pub follows: Option<u64>,
     /// Set if the chunk is sampled.
-    pub(crate) trace: Option<Arc<WriteTrace>>,
+    #[doc(hidden)]
+    pub trace: Option<Arc<WriteTrace>>,
 }
 
 /// The forwarded call that a chunk runs; see `mark.rs`.
 #[derive(Debug)]
-pub(in crate::group) struct Mark {
+pub(crate) struct Mark {
     pub ticket: CallTicket,
     /// `None` if it is too large to be logged.
     pub note: Option<Bytes>,
@@ -103,7 +104,7 @@ pub(in crate::group) struct Mark {
 
 /// What must hold when a chunk with a FOLLOW op is proposed; see `group/replica/following.rs`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum FollowFence {
+pub enum FollowFence {
     /// No other FOLLOW op has come since this version.
     Link { version: u64, has_transaction: bool },
     /// No other REPLICAOF has come since this generation, and the group has no keys of its own.
@@ -127,7 +128,7 @@ enum Requests {
 
 /// The keys and watches that a chunk's requests declare. The proposer checks them before it evaluates the requests on
 /// top of entries in flight.
-pub(crate) trait Reach: Send + Sync {
+pub trait Reach: Send + Sync {
     fn has_watches(&self) -> bool;
 
     /// Whether `test` holds for a declared key.
@@ -175,7 +176,7 @@ impl Chunk {
     }
 
     /// § `level` must be one that the cluster has reached.
-    pub(in crate::group) fn at_level(protocol: Protocol, level: u16) -> Self {
+    pub(crate) fn at_level(protocol: Protocol, level: u16) -> Self {
         Self {
             protocol,
             level,
@@ -215,7 +216,8 @@ impl Chunk {
 
     /// Declares the keys and watches of the requests, and allows the outcome `Unlogged`. With `is_brief` the proposer
     /// may try the evaluation on its own thread, where the requests must stay within a brief evaluation's budget.
-    pub(crate) fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
+    #[doc(hidden)]
+    pub fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
         if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = self.requests.as_deref_mut() {
             (*may_be_brief, *reach) = (is_brief, Some(named));
         }
@@ -224,7 +226,8 @@ impl Chunk {
     /// Makes this a chunk of transactions that need no evaluation. The proposer calls `plan`, which must be quick and
     /// add only writes. The writes are applied all or not at all, and the chunk is answered like any other. If `plan`
     /// returns false, the outcome is `Reroute`.
-    pub(crate) fn planned_by(
+    #[doc(hidden)]
+    pub fn planned_by(
         self,
         bytes: usize,
         reach: Arc<dyn Reach>,
@@ -241,25 +244,25 @@ impl Chunk {
     }
 
     /// Whether it is a chunk of transactions and scripts that the proposer has yet to turn into ops.
-    pub(in crate::group) fn has_requests(&self) -> bool {
+    pub(crate) fn has_requests(&self) -> bool {
         self.requests.is_some()
     }
 
-    pub(in crate::group) fn is_evaluated(&self) -> bool {
+    pub(crate) fn is_evaluated(&self) -> bool {
         matches!(self.requests.as_deref(), Some(Requests::Evaluate { .. }))
     }
 
-    pub(in crate::group) fn may_be_brief(&self) -> bool {
+    pub(crate) fn may_be_brief(&self) -> bool {
         matches!(self.requests.as_deref(), Some(Requests::Evaluate { may_be_brief: true, .. }))
     }
 
-    pub(in crate::group) fn reach(&self) -> Option<&dyn Reach> {
+    pub(crate) fn reach(&self) -> Option<&dyn Reach> {
         if let Some(Requests::Evaluate { reach, .. }) = self.requests.as_deref() { reach.as_deref() } else { None }
     }
 
     /// Whether a client's write, transaction or script names a key for which `test` holds. Other words of a write with
     /// several keys may pass for keys.
-    pub(in crate::group) fn may_write_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool {
+    pub(crate) fn may_write_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool {
         match self.requests.as_deref() {
             Some(Requests::Evaluate { reach, .. }) => reach.as_ref().is_some_and(|reach| reach.names_any(test)),
             Some(Requests::Plan(_, reach)) => reach.names_any(test),
@@ -274,7 +277,7 @@ impl Chunk {
     }
 
     /// Evaluates the chunk's requests. Returns the chunk's cues if it needs no entry.
-    pub(in crate::group) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
         let Requests::Evaluate { run, reach, .. } = *self.requests.take()? else { return None };
         evaluation.begin_chunk();
         run(evaluation);
@@ -288,7 +291,7 @@ impl Chunk {
     }
 
     /// See [`Self::planned_by`].
-    pub(in crate::group) fn plan(&mut self, stamp: Timestamp) -> bool {
+    pub(crate) fn plan(&mut self, stamp: Timestamp) -> bool {
         self.read_bytes = 0;
         let Some(Requests::Plan(plan, _)) = self.requests.take().map(|requests| *requests) else { return false };
         plan(self, stamp)
@@ -302,7 +305,8 @@ impl Chunk {
     }
 
     /// Reserves memory for `count` more ops from requests of `bytes` each, up to `RESERVED_BYTES_MAX`.
-    pub(crate) fn reserve(&mut self, count: usize, bytes: usize) {
+    #[doc(hidden)]
+    pub fn reserve(&mut self, count: usize, bytes: usize) {
         let count = count.min(RESERVED_BYTES_MAX / (bytes + OP_OVERHEAD_BYTES));
         self.ops.reserve(count * (bytes + OP_OVERHEAD_BYTES));
         self.items.reserve(count);
@@ -380,7 +384,7 @@ impl Chunk {
     }
 
     /// Keeps the first `count` ops, at least one. If there are more, everything behind the last of them is deferred.
-    pub(in crate::group) fn defer_behind(&mut self, count: usize) {
+    pub(crate) fn defer_behind(&mut self, count: usize) {
         if count >= self.op_count as usize {
             return;
         }
@@ -403,7 +407,7 @@ impl Chunk {
     }
 
     /// Whether the chunk has reads and no client's write, so that it logs only the deletion of expired keys.
-    pub(in crate::group) fn only_reads(&self) -> bool {
+    pub(crate) fn only_reads(&self) -> bool {
         let has = |wanted: fn(&Item) -> bool| self.items.iter().any(wanted);
         has(|item| matches!(item, Item::Read { .. })) && !has(|item| matches!(item, Item::Op))
     }
@@ -412,18 +416,18 @@ impl Chunk {
         self.op_bytes().len() + self.read_bytes
     }
 
-    pub(in crate::group) fn op_bytes(&self) -> &[u8] {
+    pub(crate) fn op_bytes(&self) -> &[u8] {
         &self.ops[self.room..]
     }
 
     /// Takes the ops, together with room for an entry's header and trailer. `None` if that room is missing, or if the
     /// buffer has so much spare capacity that the entry would waste memory.
-    pub(in crate::group) fn take_roomy_ops(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
+    pub(crate) fn take_roomy_ops(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
         let spare = self.ops.capacity() - self.ops.len();
         (self.room > 0 && (trailer_bytes..=self.ops.len() / 8).contains(&spare)).then(|| self.take_ops())
     }
 
-    pub(in crate::group) fn take_ops(&mut self) -> BytesMut {
+    pub(crate) fn take_ops(&mut self) -> BytesMut {
         self.room = 0;
         std::mem::take(&mut self.ops)
     }
@@ -431,8 +435,9 @@ impl Chunk {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::table;
+
     use super::*;
-    use crate::command::table;
 
     fn push(chunk: &mut Chunk, value: &[u8]) {
         let plan = |op: &mut OpWriter<'_>| {

@@ -8,11 +8,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use crate::cluster::GroupId;
 
 /// The longest that an entry waits for those of other groups.
 const WAIT_MAX: Duration = Duration::from_millis(2);

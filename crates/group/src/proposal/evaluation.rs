@@ -20,18 +20,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::op::{self, EntryFacts, Op};
+use kvorum_command::{Outline, Peak};
+use kvorum_keyspace::{Change, Keyspace, Listening, NotOwned, Position, Scratch};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::{Boottime, ProcessorTime, Timestamp};
+use kvorum_runtime::planted::{self, Bug};
 
-use crate::clock::{Boottime, ProcessorTime, Timestamp};
-use crate::command::op::{self, EntryFacts, Op};
-use crate::command::{Outline, Peak};
-use crate::group::credit::Fitting;
-use crate::group::proposal::chunk::{Chunk, Item};
-use crate::group::proposal::cue::{Action, Cue};
-use crate::group::proposal::watches::{Foreseen, Watches};
-use crate::keyspace::{Change, Keyspace, Listening, NotOwned, Position, Scratch};
-use crate::planted::{self, Bug};
-use crate::protocol::Reply;
-use crate::slot::KeySlot;
+use crate::credit::Fitting;
+use crate::proposal::chunk::{Chunk, Item};
+use crate::proposal::cue::{Action, Cue};
+use crate::proposal::watches::{Foreseen, Watches};
 
 /// An entry takes no further transaction or script once it reaches this many ops or bytes, or this much processor
 /// time.
@@ -117,7 +117,7 @@ pub struct Allowance {
 
 impl<'a> Evaluation<'a> {
     /// `chunk` may hold evictions, which then go ahead of all else.
-    pub(in crate::group) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
+    pub(crate) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
         let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, fitting, is_brief } = lent;
@@ -185,30 +185,34 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the evaluation has used up its time, or a request has overrun.
-    pub(in crate::group) fn has_run_long(&self) -> bool {
+    pub(crate) fn has_run_long(&self) -> bool {
         let time_max = if self.is_brief { BRIEF_TIME_MAX } else { TIME_MAX };
         self.has_overrun || self.time.has_reached(time_max, Boottime::now())
     }
 
     /// Whether the evaluation runs on a worker, and so must not take long.
-    pub(crate) fn is_brief(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_brief(&self) -> bool {
         self.is_brief
     }
 
     /// Whether a request was discarded that has to be evaluated on another thread, with no entry in flight.
-    pub(crate) fn has_overrun(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_overrun(&self) -> bool {
         self.has_overrun || self.is_blocked
     }
 
     /// Call this before work that may take long. An error means that the request has overrun and must be discarded. The
     /// error is `NotOwned`, as for a slot that has moved, because the request is sent again in both cases.
-    pub(crate) fn begin_long_work(&mut self) -> Result<(), NotOwned> {
+    #[doc(hidden)]
+    pub fn begin_long_work(&mut self) -> Result<(), NotOwned> {
         self.has_overrun |= self.is_brief;
         if self.has_overrun { Err(NotOwned) } else { Ok(()) }
     }
 
     /// Like [`Self::begin_long_work`], if the time of a brief evaluation is up.
-    pub(crate) fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
+    #[doc(hidden)]
+    pub fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
         if self.is_brief && self.time.has_reached(2 * BRIEF_TIME_MAX, now) { self.begin_long_work() } else { Ok(()) }
     }
 
@@ -228,18 +232,21 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the writes so far have used up the memory that the limit leaves them.
-    pub(crate) fn is_out_of_memory(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_out_of_memory(&self) -> bool {
         self.growth_bytes() > self.allowance.request_bytes
     }
 
     /// After an error of [`Self::run`]: whether the request must be answered with OOM instead of being sent again.
-    pub(crate) fn take_refusal(&mut self) -> bool {
+    #[doc(hidden)]
+    pub fn take_refusal(&mut self) -> bool {
         std::mem::take(&mut self.has_refused)
     }
 
     /// The request could not run with `free_bytes`. True if it has overrun, and will wait until more is free. § A
     /// script that allocates without end must not empty a cache, so that ends at a third of what evictions could free.
-    pub(crate) fn awaits_more_than(&mut self, free_bytes: u64) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_more_than(&mut self, free_bytes: u64) -> bool {
         let may_wait = free_bytes <= (self.fitting.room.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
         if may_wait {
             (self.fitting.lacked, self.has_overrun) = (Some(Peak::working(free_bytes)), true);
@@ -248,7 +255,8 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the current chunk may have written to this key.
-    pub(crate) fn may_have_written(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn may_have_written(&self, key: &[u8]) -> bool {
         self.chunk_has_written() && self.scratch.holds(key)
     }
 
@@ -270,7 +278,8 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Stores a forwarded call's answers for its marker. `None` means that they are too large to be logged.
-    pub(crate) fn leave_note(&mut self, note: Option<Bytes>) {
+    #[doc(hidden)]
+    pub fn leave_note(&mut self, note: Option<Bytes>) {
         self.note_bytes += note.as_ref().map_or(0, Bytes::len);
         self.note = Some(note);
     }
@@ -283,7 +292,8 @@ impl<'a> Evaluation<'a> {
         (self.chunk_start, self.needs_entry) = ((self.op_count(), self.cues.len()), false);
     }
 
-    pub(crate) fn chunk_has_written(&self) -> bool {
+    #[doc(hidden)]
+    pub fn chunk_has_written(&self) -> bool {
         self.op_count() > self.chunk_start.0
     }
 
@@ -302,7 +312,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether an earlier request of this entry has changed the watched key.
-    pub(in crate::group) fn has_changed(&self, key: &Bytes, database: u8) -> bool {
+    pub(crate) fn has_changed(&self, key: &Bytes, database: u8) -> bool {
         self.foreseen.changes(key, database)
     }
 
@@ -338,7 +348,7 @@ impl<'a> Evaluation<'a> {
     /// Returns the kept writes as ops without replies, and how much they add to the data.
     ///
     /// After a brief evaluation the scratch copy keeps its keys for the next one, § unless it is spoiled.
-    pub(in crate::group) fn finish(mut self) -> (Chunk, u64) {
+    pub(crate) fn finish(mut self) -> (Chunk, u64) {
         self.discard();
         let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };
         if !self.is_brief || self.is_spoiled {

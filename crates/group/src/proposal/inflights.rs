@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::{Effects, Peak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::command::{Effects, Peak};
-use crate::group::credit::{Fitting, Loan};
+use crate::credit::{Fitting, Loan};
 
 /// The commit time is a moving average, in which the newest entry has a weight of one over this.
 const SMOOTHING: u32 = 8;

@@ -1,21 +1,22 @@
 //! Ties a chunk to the forwarded call that it runs, and makes the call's marker (`group/outcomes/`). Hot path.
 
 use bytes::Bytes;
+use kvorum_protocol::Protocol;
 
-use crate::group::outcomes::{CallTicket, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
-use crate::group::proposal::chunk::{Chunk, Item, Mark};
-use crate::protocol::Protocol;
+use crate::outcomes::{CallTicket, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
+use crate::proposal::chunk::{Chunk, Item, Mark};
 
 impl Chunk {
     /// § A call must have only one marked chunk that is logged, apart from attempts that find nothing.
-    pub(crate) fn mark(&mut self, ticket: Option<CallTicket>, note: impl FnOnce() -> Bytes) {
+    #[doc(hidden)]
+    pub fn mark(&mut self, ticket: Option<CallTicket>, note: impl FnOnce() -> Bytes) {
         let fitting = || Some(note()).filter(|note| note.len() <= OUTCOME_BYTES_MAX);
         self.mark = ticket.map(|ticket| Box::new(Mark { ticket, note: fitting(), reply_count: 0 }));
     }
 
     /// Builds the call's marker. Call this when the chunk's place in an entry is fixed. Items after the chunk's last
     /// write are left out, since the origin can run them again.
-    pub(in crate::group) fn make_marker(&mut self, first_op: u32) -> Option<Marker> {
+    pub(crate) fn make_marker(&mut self, first_op: u32) -> Option<Marker> {
         let mark = self.mark.as_mut()?;
         let end = self.items.iter().rposition(|item| matches!(item, Item::Op)).map_or(0, |last| last + 1);
         let (mut op_count, mut reads) = (0, Vec::new());
@@ -46,7 +47,7 @@ impl Chunk {
     }
 
     /// Roughly how many bytes the chunk adds to an entry.
-    pub(in crate::group) fn logged_bytes(&self) -> usize {
+    pub(crate) fn logged_bytes(&self) -> usize {
         match &self.mark {
             Some(mark) if !self.has_requests() => self.bytes() + mark.note.as_ref().map_or(0, Bytes::len),
             Some(_) | None => self.op_bytes().len(),

@@ -23,8 +23,7 @@ mod waiters;
 mod watches;
 
 pub use cadence::Cadence;
-pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
-pub(crate) use chunk::{FollowFence, Reach};
+pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
 pub use cue::Cue;
 pub use cycle::Cycle;
 pub use evaluation::{Allowance, Evaluation, Lent};

@@ -12,13 +12,13 @@
 
 use std::collections::VecDeque;
 
+use kvorum_raft::LeaderId;
 use parking_lot::Mutex;
 
-use crate::group::proposal::chunk::ChunkOutcome;
-use crate::group::proposal::cycle::Ticket;
-use crate::group::proposal::inflights::Place;
-use crate::group::proposal::submissions::Submission;
-use crate::raft::LeaderId;
+use crate::proposal::chunk::ChunkOutcome;
+use crate::proposal::cycle::Ticket;
+use crate::proposal::inflights::Place;
+use crate::proposal::submissions::Submission;
 
 #[derive(Debug)]
 pub struct PendingEntry {
@@ -57,7 +57,7 @@ impl Pending {
     }
 
     /// Whether answering the own entry with this number may take long.
-    pub(in crate::group) fn has_long_read(&self, seq: u64) -> bool {
+    pub(crate) fn has_long_read(&self, seq: u64) -> bool {
         let entries = self.0.lock();
         let entry = entries.iter().find(|entry| entry.seq == seq);
         entry.is_some_and(|entry| entry.submissions.iter().any(|submission| submission.chunk.has_long_read))
@@ -123,14 +123,14 @@ impl Pending {
 mod tests {
     use std::sync::Arc;
 
+    use kvorum_protocol::Protocol;
+    use kvorum_topology::GroupId;
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::cluster::GroupId;
-    use crate::group::proposal::chunk::Chunk;
-    use crate::group::proposal::cycle::Cycle;
-    use crate::group::proposal::inflights::Window;
-    use crate::protocol::Protocol;
+    use crate::proposal::chunk::Chunk;
+    use crate::proposal::cycle::Cycle;
+    use crate::proposal::inflights::Window;
 
     fn leader(term: u64) -> LeaderId {
         LeaderId { term, node_id: 1 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use crate::group::proposal::chunk::{Chunk, ChunkOutcome};
+use crate::proposal::chunk::{Chunk, ChunkOutcome};
 
 /// Limit on the queued chunks. Further submitters wait.
 const CHUNKS_MAX: usize = 4096;
@@ -94,11 +94,11 @@ mod tests {
     use std::task::Poll;
 
     use futures_util::poll;
+    use kvorum_command::OpCode;
+    use kvorum_protocol::Protocol;
+    use kvorum_protocol::slot::KeySlot;
 
     use super::*;
-    use crate::command::OpCode;
-    use crate::protocol::Protocol;
-    use crate::slot::KeySlot;
 
     fn chunk(bytes: usize) -> Chunk {
         let mut chunk = Chunk::new(Protocol::Resp2);

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kvorum_command::{Feed, Wait};
+use kvorum_keyspace::types::stream::{Stream, StreamId};
+use kvorum_keyspace::{Collection, Keyspace, Lookup, Time, ValueType};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::{Feed, Wait};
-use crate::group::proposal::chunk::WaiterId;
-use crate::keyspace::types::stream::{Stream, StreamId};
-use crate::keyspace::{Collection, Keyspace, Lookup, Time, ValueType};
-use crate::slot::KeySlot;
+use crate::proposal::chunk::WaiterId;
 
 /// The waiters for one key name, in all databases.
 #[derive(Debug, Default)]

@@ -21,20 +21,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::{Feed, Outline, Target, Wait, WireError};
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Protocol};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
-use crate::clock::Timestamp;
-use crate::collections::CollectTree;
-use crate::command::{Feed, Outline, Target, Wait, WireError};
-use crate::group::outcomes::{Awaited, CallTicket};
-use crate::group::proposal::alarms::Alarms;
-use crate::group::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
-use crate::group::proposal::submissions::Submission;
-use crate::group::proposal::wait_queues::{KeyQueues, Seat, Stock};
-use crate::keyspace::{Keyspace, Time};
-use crate::protocol::{OwnedArgs, Protocol};
-use crate::slot::KeySlot;
+use crate::outcomes::{Awaited, CallTicket};
+use crate::proposal::alarms::Alarms;
+use crate::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
+use crate::proposal::submissions::Submission;
+use crate::proposal::wait_queues::{KeyQueues, Seat, Stock};
 
 /// Limits on the number and the bytes of the attempts in one entry. Further attempts go in the next entry.
 const ATTEMPTS_MAX: usize = 1024;
@@ -432,7 +432,7 @@ impl Registry {
 
 impl Awaited {
     /// Whether this reply only says that an awaited key has the wrong type. The client then keeps waiting.
-    pub(in crate::group) fn ignores(&self, reply: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> bool {
+    pub(crate) fn ignores(&self, reply: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> bool {
         let stock = Stock { keyspace, stamp };
         reply.starts_with(b"-WRONGTYPE")
             && self.keys.iter().all(|key| stock.get(key, self.database, self.value_type).is_none())
@@ -447,7 +447,7 @@ impl Round<'_> {
 
 impl Chunk {
     /// Builds the chunk for one attempt of a waiter.
-    pub(in crate::group) fn of_attempt(
+    pub(crate) fn of_attempt(
         id: WaiterId,
         request: &BlockingRequest,
         level: u16,

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use kvorum_keyspace::{Change, Event};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
-
-use crate::keyspace::{Change, Event};
 
 /// Changes that are looked up before others get a turn at the lock.
 const CHANGES_AT_ONCE: usize = 256;

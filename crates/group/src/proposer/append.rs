@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::op::EntryFacts;
+use kvorum_raft::batch::{self, BatchHeader, BatchKind};
+use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::planted::{self, Bug};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 
-use crate::clock::{Boottime, Timestamp};
-use crate::command::op::EntryFacts;
-use crate::group::outcomes::TICKET_LEVEL;
-use crate::group::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Window};
-use crate::group::proposer::intake::Leadership;
-use crate::group::proposer::open_entry::Opening;
-use crate::group::state_machine::{GroupRaft, GroupState};
-use crate::planted::{self, Bug};
-use crate::raft::batch::{self, BatchHeader, BatchKind};
-use crate::raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
+use crate::outcomes::TICKET_LEVEL;
+use crate::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Window};
+use crate::proposer::intake::Leadership;
+use crate::proposer::open_entry::Opening;
+use crate::state_machine::{GroupRaft, GroupState};
 
 pub struct Appender {
     state: Arc<GroupState>,
@@ -112,7 +112,7 @@ impl Appender {
     /// Gives the open entry, if there is one, to openraft.
     pub async fn close_entry(&mut self) {
         if let Some((log_id, batch)) = self.opening.close() {
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             self.state.witness(log_id, Some(&batch));
             self.log_applied(log_id, batch).await;
         }
@@ -124,7 +124,7 @@ impl Appender {
         let may_share = Opening::may_share(header, &batch, ops);
         let closed = if may_share && self.opening.takes(header, ops) { None } else { self.opening.close() };
         let place = self.opening.place(next, header);
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         closed.iter().for_each(|(log_id, batch)| self.state.witness(*log_id, Some(batch)));
         // Apply first, so that the clients' replies are sent before openraft works on the closed entry.
         let is_applied = self.state.apply_directly(place, &batch);
@@ -134,7 +134,7 @@ impl Appender {
         if is_applied && may_share {
             self.opening.add(place.log_id, header, ops);
         } else if is_applied {
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             self.state.witness(next, Some(&batch));
             self.log_applied(next, batch).await;
         }

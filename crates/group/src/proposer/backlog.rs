@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::group::indexing::{BACKLOG_KEYS_MAX, Indexing, backlog_bytes_max};
-use crate::group::memory::{Account, MemoryAccounts};
-use crate::group::proposal::Submission;
-use crate::group::proposer::collect::Collector;
-use crate::raft::batch::CHUNK_BYTES_MAX;
-use crate::search::Definition;
+use kvorum_raft::batch::CHUNK_BYTES_MAX;
+use kvorum_search::Definition;
+
+use crate::indexing::{BACKLOG_KEYS_MAX, Indexing, backlog_bytes_max};
+use crate::memory::{Account, MemoryAccounts};
+use crate::proposal::Submission;
+use crate::proposer::collect::Collector;
 
 /// How often held chunks look whether their index has caught up.
 const HELD_POLL: Duration = Duration::from_millis(5);

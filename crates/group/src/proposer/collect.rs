@@ -9,14 +9,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::WRITTEN_AGAIN_MAX;
+use kvorum_raft::batch::BATCH_BYTES_MAX;
+use kvorum_runtime::ledger::Ledger;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::group::proposal::{Cadence, Cohorts, Cycle, Submission};
-use crate::group::proposer::intake::{Intake, Leadership};
-use crate::ledger::Ledger;
-use crate::raft::WRITTEN_AGAIN_MAX;
-use crate::raft::batch::BATCH_BYTES_MAX;
+use crate::proposal::{Cadence, Cohorts, Cycle, Submission};
+use crate::proposer::intake::{Intake, Leadership};
 
 /// Entries in flight per leadership. More would only make batches smaller.
 const WINDOW_ENTRIES: usize = 4;
@@ -238,12 +238,12 @@ impl Collector {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::Protocol;
+    use kvorum_raft::LeaderId;
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::group::proposal::{Chunk, InFlight, Window};
-    use crate::protocol::Protocol;
-    use crate::raft::LeaderId;
+    use crate::proposal::{Chunk, InFlight, Window};
 
     fn collector(limit_bytes: u64) -> (Collector, Arc<Window>) {
         let leadership = Arc::new(Leadership::new(LeaderId { term: 1, node_id: 1 }));

@@ -18,24 +18,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kvorum_command::op::{self, EntryFacts};
+use kvorum_command::{Outline, Peak, growth_bytes};
+use kvorum_keyspace::{Scratch, Time};
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::LeaderId;
+use kvorum_raft::batch::{BATCH_BYTES_MAX, BatchKind};
+use kvorum_raft::blocking;
+use kvorum_runtime::planted::{self, Bug};
 use tokio::time::Instant;
 
-use crate::command::op::{self, EntryFacts};
-use crate::command::{Outline, Peak, growth_bytes};
-use crate::group::credit::{Fitting, Loan, needed_bytes};
-use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
-use crate::group::proposer::admission::Admission;
-use crate::group::proposer::append::Proposal;
-use crate::group::proposer::overlay::Overlay;
-use crate::group::proposer::round::Round;
-use crate::group::state_machine::GroupState;
-use crate::keyspace::{Scratch, Time};
-use crate::planted::{self, Bug};
-use crate::protocol::Protocol;
-use crate::raft::LeaderId;
-use crate::raft::batch::{BATCH_BYTES_MAX, BatchKind};
-use crate::raft::blocking;
-use crate::slot::KeySlot;
+use crate::credit::{Fitting, Loan, needed_bytes};
+use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
+use crate::proposer::admission::Admission;
+use crate::proposer::append::Proposal;
+use crate::proposer::overlay::Overlay;
+use crate::proposer::round::Round;
+use crate::state_machine::GroupState;
 
 /// Requests with more bytes than this in total go straight to another thread, since they share the cost of the
 /// hand-off.
@@ -206,8 +206,9 @@ impl Evaluator {
     fn may_be_brief(&self, requests: &[Submission]) -> bool {
         // No time passes within a simulation step, so choose at random, or evaluation on another thread would never be
         // tested.
-        #[cfg(test)]
-        if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(2) {
+        #[cfg(debug_assertions)]
+        if kvorum_runtime::clock::simulated::clocks().is_some() && kvorum_runtime::random::draw_u64().is_multiple_of(2)
+        {
             return false;
         }
         let mut evaluated = requests.iter().filter(|submission| submission.chunk.is_evaluated()).peekable();

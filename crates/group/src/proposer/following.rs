@@ -5,12 +5,13 @@
 //! client's write is logged after REPLICAOF, and no write of the source is logged after REPLICAOF NO ONE, twice, or out
 //! of order.
 
-use crate::group::proposal::{Chunk, FollowFence, Submission, reroute};
-use crate::group::proposer::append::Proposal;
-use crate::group::proposer::round::Round;
-use crate::group::state_machine::GroupState;
-use crate::raft::batch::BatchKind;
-use crate::slot::Slot;
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::batch::BatchKind;
+
+use crate::proposal::{Chunk, FollowFence, Submission, reroute};
+use crate::proposer::append::Proposal;
+use crate::proposer::round::Round;
+use crate::state_machine::GroupState;
 
 #[derive(Default)]
 pub struct FollowGate {

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::group::proposal::Window;
-use crate::raft::LeaderId;
+use kvorum_raft::LeaderId;
+
+use crate::proposal::Window;
 
 /// This replica's leadership as the proposer needs it.
 #[derive(Debug)]

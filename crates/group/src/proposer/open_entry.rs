@@ -15,12 +15,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
+use kvorum_raft::{Batch, LogId};
 use tokio::time::{Instant, Sleep};
 
-use crate::group::proposer::collect::BATCH_OPS_MAX;
-use crate::group::state_machine::EntryPlace;
-use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
-use crate::raft::{Batch, LogId};
+use crate::proposer::collect::BATCH_OPS_MAX;
+use crate::state_machine::EntryPlace;
 
 /// A larger batch is an entry by itself, which saves copying it.
 const SHARED_BYTES_MAX: usize = 16 << 10;

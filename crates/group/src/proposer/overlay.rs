@@ -17,11 +17,12 @@
 
 use std::sync::Arc;
 
-use crate::command::Outline;
-use crate::group::proposal::{Submission, Window};
-use crate::keyspace::{Keyspace, Scratch};
-use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use kvorum_command::Outline;
+use kvorum_keyspace::{Keyspace, Scratch};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::proposal::{Submission, Window};
 
 /// With more bytes than this in flight, an evaluation waits for the entries instead of searching their ops.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
@@ -102,11 +103,12 @@ impl Overlay {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::OpCode;
+    use kvorum_keyspace::{HashSecret, SlotState};
+    use kvorum_protocol::Protocol;
+
     use super::*;
-    use crate::command::OpCode;
-    use crate::group::proposal::{Chunk, InFlight};
-    use crate::keyspace::{HashSecret, SlotState};
-    use crate::protocol::Protocol;
+    use crate::proposal::{Chunk, InFlight};
 
     /// A leader's overlay and window.
     struct Leader {
@@ -118,7 +120,7 @@ mod tests {
     impl Leader {
         fn new() -> Self {
             let source = Keyspace::new(HashSecret([1; 4]));
-            crate::slot::Slot::all().for_each(|slot| source.set_state(slot, SlotState::Owned));
+            kvorum_protocol::slot::Slot::all().for_each(|slot| source.set_state(slot, SlotState::Owned));
             let overlay = Overlay { scratch: Some(Box::new(Scratch::new(&source))), ..Overlay::default() };
             Self { overlay, source, window: Arc::default() }
         }

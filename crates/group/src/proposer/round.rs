@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::clock::Boottime;
-use crate::command::Outline;
-use crate::command::op::EntryFacts;
-use crate::group::outcomes::ballot_of;
-use crate::group::proposal::{Chunk, Load, Submission, Window, reroute};
-use crate::group::proposer::append::{Appender, Proposal};
-use crate::group::proposer::collect::{Collector, Turn};
-use crate::group::state_machine::GroupState;
-use crate::keyspace::Time;
-use crate::planted::{self, Bug};
-use crate::raft::LeaderId;
-use crate::raft::batch::BatchKind;
+use kvorum_command::Outline;
+use kvorum_command::op::EntryFacts;
+use kvorum_keyspace::Time;
+use kvorum_raft::LeaderId;
+use kvorum_raft::batch::BatchKind;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::outcomes::ballot_of;
+use crate::proposal::{Chunk, Load, Submission, Window, reroute};
+use crate::proposer::append::{Appender, Proposal};
+use crate::proposer::collect::{Collector, Turn};
+use crate::state_machine::GroupState;
 
 pub struct Round<'a> {
     state: &'a GroupState,

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::{GroupLog, Space};
 use tokio::sync::{mpsc, watch};
 
-use crate::group::indexing::Indexing;
-use crate::group::memory::Evictor;
-use crate::group::proposal::{Cycle, Submission, reroute};
-use crate::group::proposer::admission::Admission;
-use crate::group::proposer::append::Appender;
-use crate::group::proposer::backlog::Backlog;
-use crate::group::proposer::collect::Collector;
-use crate::group::proposer::evaluate::Evaluator;
-use crate::group::proposer::following::FollowGate;
-use crate::group::proposer::intake::Intake;
-use crate::group::proposer::round::{Round, time_of};
-use crate::group::state_machine::{GroupRaft, GroupState};
-use crate::raft::{GroupLog, Space};
+use crate::indexing::Indexing;
+use crate::memory::Evictor;
+use crate::proposal::{Cycle, Submission, reroute};
+use crate::proposer::admission::Admission;
+use crate::proposer::append::Appender;
+use crate::proposer::backlog::Backlog;
+use crate::proposer::collect::Collector;
+use crate::proposer::evaluate::Evaluator;
+use crate::proposer::following::FollowGate;
+use crate::proposer::intake::Intake;
+use crate::proposer::round::{Round, time_of};
+use crate::state_machine::{GroupRaft, GroupState};
 
 /// How often the group's clock is read while an alarm is set, since that clock can jump.
 const ALARM_CHECK_MS: u64 = 1000;

@@ -11,20 +11,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_command::Outline;
+use kvorum_command::op::{EntryFacts, HEADER_BYTES, OpCode};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_raft::Entry;
+use kvorum_raft::batch::{self, BatchKind};
+use kvorum_raft::log::READ_BYTES_MAX;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Grant, Part};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::command::Outline;
-use crate::command::op::{EntryFacts, HEADER_BYTES, OpCode};
-use crate::group::replica::handle::Group;
-use crate::group::state_machine::{LogPlace, Track};
-use crate::ledger::{Grant, Part};
-use crate::raft::Entry;
-use crate::raft::batch::{self, BatchKind};
-use crate::raft::log::READ_BYTES_MAX;
-use crate::slot::SlotSet;
+use crate::replica::handle::Group;
+use crate::state_machine::{LogPlace, Track};
 
 const READ_TIME_MAX: Duration = Duration::from_millis(100);
 /// A longer op is not copied.
@@ -32,7 +32,7 @@ const COPIED_BYTES_MAX: usize = 256 << 10;
 /// The memory of a log on disk: its index has 32 bytes for each entry, and may be half empty.
 const INDEX_BYTES_PER_ENTRY: u64 = 64;
 
-pub(crate) struct Extract {
+pub struct Extract {
     pub parts: VecDeque<Bytes>,
     /// § The last entry that a client may know of, under a confirmed leadership. `None` from another replica.
     pub commit_index: Option<u64>,
@@ -42,7 +42,7 @@ pub(crate) struct Extract {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum SupplyError {
+pub enum SupplyError {
     #[error("a group of the source has no leader that answers")]
     Unavailable,
     #[error("the source is short of memory")]
@@ -59,7 +59,7 @@ pub(crate) enum SupplyError {
 
 /// An entry of an extract.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ExtractedEntry<'a> {
+pub struct ExtractedEntry<'a> {
     pub place: LogPlace,
     pub facts: EntryFacts,
     pub is_isolated: bool,
@@ -79,7 +79,8 @@ struct Encoder {
 
 impl Group {
     /// Where this leader's log stands, for a standby that is about to copy its slots.
-    pub(crate) async fn present_track(&self) -> Result<Track, SupplyError> {
+    #[doc(hidden)]
+    pub async fn present_track(&self) -> Result<Track, SupplyError> {
         self.read_index().await.map_err(|_| SupplyError::Unavailable)?;
         let (_turn, state) = (self.state.apply_turn.acquire().await, &self.state);
         if state.keyspace.is_expiry_suspended() {
@@ -100,12 +101,8 @@ impl Group {
     }
 
     /// The entries behind `after`. They end with the entry that reaches `bytes_max`.
-    pub(crate) async fn extract(
-        &self,
-        after: LogPlace,
-        slots: SlotSet,
-        bytes_max: usize,
-    ) -> Result<Extract, SupplyError> {
+    #[doc(hidden)]
+    pub async fn extract(&self, after: LogPlace, slots: SlotSet, bytes_max: usize) -> Result<Extract, SupplyError> {
         let (log, progress) = (&self.log, &self.state.progress);
         let is_confirmed = self.leads() && self.confirms_leadership().await;
         let commit_index =

@@ -4,46 +4,52 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
+use kvorum_command::op::{EntryFacts, OpCode};
+use kvorum_command::{Forecast, Outline, Peak};
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::blocking;
+use kvorum_topology::{FollowStatus, LinkState, LinkStatus};
 
-use crate::cluster::{FollowStatus, LinkState, LinkStatus};
-use crate::command::op::{EntryFacts, OpCode};
-use crate::command::{Forecast, Outline, Peak};
-use crate::group::credit::{Fitting, Room};
-use crate::group::proposal::{ChunkOutcome, FollowFence, Item};
-use crate::group::replica::handle::Group;
-use crate::group::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
-use crate::group::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamStep};
-use crate::protocol::Protocol;
-use crate::raft::blocking;
-use crate::slot::KeySlot;
+use crate::credit::{Fitting, Room};
+use crate::proposal::{ChunkOutcome, FollowFence, Item};
+use crate::replica::handle::Group;
+use crate::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
+use crate::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamStep};
 
 impl Group {
     /// Whether clients' writes are refused.
     #[inline]
-    pub(crate) fn is_following(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_following(&self) -> bool {
         self.state.is_following() || self.state.duties.is_read_only.load(Relaxed)
     }
 
     /// The group has not loaded all of its source's keys.
-    pub(crate) fn lacks_snapshot(&self) -> bool {
+    #[doc(hidden)]
+    pub fn lacks_snapshot(&self) -> bool {
         let awaits_role = !self.state.is_following() && self.state.duties.is_standby.load(Relaxed);
         self.state.lacks_snapshot.load(Relaxed) || (awaits_role && self.pair().generation == 0)
     }
 
-    pub(crate) fn pair(&self) -> Arc<PairState> {
+    #[doc(hidden)]
+    pub fn pair(&self) -> Arc<PairState> {
         self.state.following.lock().pair.clone()
     }
 
-    pub(crate) fn read_following<R>(&self, read: impl FnOnce(&FollowState) -> R) -> R {
+    #[doc(hidden)]
+    pub fn read_following<R>(&self, read: impl FnOnce(&FollowState) -> R) -> R {
         read(&self.state.following.lock())
     }
 
-    pub(crate) fn report_link(&self, report: impl FnOnce(&mut LinkStatus)) {
+    #[doc(hidden)]
+    pub fn report_link(&self, report: impl FnOnce(&mut LinkStatus)) {
         report(&mut self.state.link.lock());
     }
 
     /// The status of the following, as far as this replica knows. Only a leader reports the link as up.
-    pub(crate) fn follow_status(&self) -> Option<FollowStatus> {
+    #[doc(hidden)]
+    pub fn follow_status(&self) -> Option<FollowStatus> {
         let FollowState { source, point, failure, .. } = self.read_following(Clone::clone);
         let source = source?;
         let link = match failure {
@@ -58,7 +64,8 @@ impl Group {
 
     /// Logs the current time if a key is due. KEYS, SCAN and RANDOMKEY use the log's time, which does not advance while
     /// the source is idle.
-    pub(crate) async fn hide_due_keys(&self) {
+    #[doc(hidden)]
+    pub async fn hide_due_keys(&self) {
         let mut due = Vec::new();
         self.keyspace().collect_due_keys(self.time().clock, 1, &mut KeySlot::of_key(b""), &mut due);
         if !due.is_empty() && !self.refuses_writes() {
@@ -68,7 +75,8 @@ impl Group {
 
     /// Whether the group's nodes have the memory for these writes of the source. No entry may be in flight. § This may
     /// block for as long as the writes take.
-    pub(crate) fn has_memory_for(&self, ops: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has_memory_for(&self, ops: &[u8]) -> bool {
         let entry =
             EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
         let (forecast, room) = (Forecast::new(entry.level, []), self.memory.room(self.id()));
@@ -76,13 +84,15 @@ impl Group {
     }
 
     /// The size of a standby's batch whose quick bound fits the credit.
-    pub(crate) fn source_batch_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn source_batch_bytes(&self) -> usize {
         (self.memory.room(self.id()).credit_bytes() / 32).clamp(16 << 10, 256 << 10) as usize
     }
 
     /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
     /// is ending.
-    pub(crate) async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
+    #[doc(hidden)]
+    pub async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
         let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
         // The batch is in memory already, which is one of its entry's two copies.
         let built = Peak { logged_bytes: ops.len() as u64 / 2, ..Peak::default() };
@@ -111,7 +121,8 @@ impl Group {
     }
 
     /// How much more data a standby's group can hold on its fullest node. Negative if that is overfull.
-    pub(crate) fn standby_growth_bytes(&self) -> i64 {
+    #[doc(hidden)]
+    pub fn standby_growth_bytes(&self) -> i64 {
         self.standby_room().growth_bytes.saturating_add_unsigned(self.memory.spill_room_bytes().unwrap_or(0))
     }
 
@@ -122,7 +133,8 @@ impl Group {
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.
-    pub(crate) async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
+    #[doc(hidden)]
+    pub async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
         let mut chunk = self.new_chunk(Protocol::Resp2);
         if chunk.level < last.level() {
             return false;

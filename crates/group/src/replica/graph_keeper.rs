@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::VectorGraphs;
+use kvorum_raft::blocking;
+use kvorum_runtime::clock::until_tick;
 use tokio::sync::Notify;
 
-use crate::clock::until_tick;
-use crate::command::VectorGraphs;
-use crate::group::indexing::Purse;
-use crate::group::replica::handle::Group;
-use crate::raft::blocking;
+use crate::indexing::Purse;
+use crate::replica::handle::Group;
 
 /// How often graphs are compared with their keys while no entry is applied. Slots and snapshots change keys too.
 const TICK: Duration = Duration::from_millis(200);

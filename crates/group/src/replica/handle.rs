@@ -4,28 +4,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_command::{OpCode, plan_expire_due};
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::election::won;
+use kvorum_raft::log::GroupLog;
+use kvorum_raft::{Acks, LeaseGuard, LogId};
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{DiskSpace, GroupId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::{DiskSpace, GroupId, ReplicaId};
-use crate::command::{OpCode, plan_expire_due};
-use crate::group::indexing::Indexing;
-use crate::group::memory::{Account, MemoryAccounts};
-use crate::group::proposal::{Chunk, ChunkOutcome, Cue, Submissions};
-use crate::group::replica::liveness::Liveness;
-use crate::group::replica::read_rounds::ReadRounds;
-#[cfg(test)]
-use crate::group::state_machine::Witnessed;
-use crate::group::state_machine::{GroupRaft, GroupState};
-use crate::keyspace::{Keyspace, Time};
-use crate::planted::{self, Bug};
-use crate::protocol::Protocol;
-use crate::raft::election::won;
-use crate::raft::log::GroupLog;
-use crate::raft::{Acks, LeaseGuard, LogId};
-use crate::slot::KeySlot;
+use crate::indexing::Indexing;
+use crate::memory::{Account, MemoryAccounts};
+use crate::proposal::{Chunk, ChunkOutcome, Cue, Submissions};
+use crate::replica::liveness::Liveness;
+use crate::replica::read_rounds::ReadRounds;
+#[cfg(debug_assertions)]
+use crate::state_machine::Witnessed;
+use crate::state_machine::{GroupRaft, GroupState};
 
 const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How often to check whether the heartbeats of a ReadIndex have been answered.
@@ -60,16 +60,19 @@ pub struct TransferRequest {
 
 #[derive(Debug)]
 pub struct Group {
-    pub(in crate::group) state: Arc<GroupState>,
+    pub(crate) state: Arc<GroupState>,
     pub(super) raft: GroupRaft,
-    pub(crate) log: GroupLog,
-    pub(in crate::group) queue: Submissions,
+    #[doc(hidden)]
+    pub log: GroupLog,
+    pub(crate) queue: Submissions,
     pub(super) transfers: mpsc::Sender<TransferRequest>,
-    pub(in crate::group) leads: watch::Receiver<bool>,
-    pub(crate) acks: Arc<Acks>,
+    pub(crate) leads: watch::Receiver<bool>,
+    #[doc(hidden)]
+    pub acks: Arc<Acks>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) memory: Arc<MemoryAccounts>,
-    pub(crate) account: Arc<Account>,
+    #[doc(hidden)]
+    pub account: Arc<Account>,
     pub(super) indexing: Arc<Indexing>,
     pub(super) read_index_wait: Duration,
     pub(super) read_rounds: ReadRounds,
@@ -91,7 +94,8 @@ impl Group {
     }
 
     /// Call this before a read that waits for its buckets' locks.
-    pub(crate) async fn await_wide_entry(&self) {
+    #[doc(hidden)]
+    pub async fn await_wide_entry(&self) {
         self.state.await_wide_entry().await;
     }
 
@@ -99,12 +103,14 @@ impl Group {
         &self.state.keyspace
     }
 
-    pub(crate) fn state(&self) -> &Arc<GroupState> {
+    #[doc(hidden)]
+    pub fn state(&self) -> &Arc<GroupState> {
         &self.state
     }
 
     /// (term, replica) of the leadership that this replica knows of.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn elected(&self) -> Option<(u64, u64)> {
         let metrics = self.raft.server_metrics();
         let vote = metrics.borrow_watched().vote;
@@ -112,25 +118,29 @@ impl Group {
     }
 
     /// openraft's metrics, as text.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn metrics(&self) -> String {
         self.raft.metrics().borrow_watched().to_string()
     }
 
     /// The followers to which this leader sends entries first.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.acks.front()
     }
 
     /// The last entry that the replica's own snapshot covers.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn snapshot_index(&self) -> u64 {
         self.log.snapshot().map_or(0, |log_id| log_id.index)
     }
 
     /// Returns the entries that were applied since the last call.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn take_witnessed(&self) -> Vec<Witnessed> {
         std::mem::take(&mut *self.state.witnessed.lock())
     }
@@ -151,7 +161,8 @@ impl Group {
     }
 
     /// The fewest followers that have an entry when it is committed.
-    pub(crate) fn quorum_follower_count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn quorum_follower_count(&self) -> usize {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let voter_sets = metrics.membership_config.membership().get_joint_config();
@@ -178,7 +189,8 @@ impl Group {
     }
 
     /// Whether a snapshot is being installed. The data is then cleared or partial, whatever the applied index says.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn is_installing(&self) -> bool {
         self.state.progress.read_outside_installs(|| ()).is_none()
     }
@@ -202,7 +214,8 @@ impl Group {
     /// since the process started, its applied index came close to the quorum's commit index. A voter learns the commit
     /// index from heartbeats, so the answer is false before the first heartbeat. It is always true for a learner, which
     /// counts in no quorum. A voter that has dropped its keys has to catch up again.
-    pub(crate) fn has_caught_up(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_caught_up(&self) -> bool {
         let applied = self.state.applied();
         let is_close = || {
             let committed = self.raft.metrics().borrow_watched().cluster_committed.max(*self.state.heard_commit.lock());
@@ -263,7 +276,8 @@ impl Group {
     }
 
     /// Like [`Self::time`], for requests that had all arrived by `now`. The stamp is still the newest.
-    pub(crate) fn time_at(&self, now: Boottime) -> Time {
+    #[doc(hidden)]
+    pub fn time_at(&self, now: Boottime) -> Time {
         let stamp = self.state.stamp();
         if planted::is(Bug::ExpiryByLocalClock) {
             let wall = Timestamp::wall_now().max(stamp);
@@ -302,7 +316,8 @@ impl Group {
     /// § openraft's ReadIndex sends the heartbeats, but only the answers recorded in `raft/lease/acks.rs` count. Each
     /// is dated by its own request, so answers that sat in sockets while this leader was suspended cannot confirm it
     /// after another leader was elected.
-    pub(crate) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
+    #[doc(hidden)]
+    pub async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
             let leader = won(&self.raft, self.state.found_term).ok_or(NoLeader)?;
@@ -347,7 +362,8 @@ impl Group {
     /// Whether the answers of an `Unlogged` chunk are true. § They are if the leadership that evaluated them is
     /// confirmed afterwards, by its lease or a ReadIndex, since no other leader can have acknowledged a write before
     /// that.
-    pub(crate) async fn confirms_unlogged(&self, leadership: (u64, u64)) -> bool {
+    #[doc(hidden)]
+    pub async fn confirms_unlogged(&self, leadership: (u64, u64)) -> bool {
         let is_leased = self.lease().is_some_and(|lease| lease.confirm());
         planted::is(Bug::UnloggedWithoutLease)
             || ((is_leased || Box::pin(self.read_past_lease()).await.is_ok()) && self.leadership() == Some(leadership))
@@ -384,13 +400,15 @@ impl Group {
     }
 
     /// See [`Liveness::is_at_long_work`].
-    pub(crate) fn is_at_long_work(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_at_long_work(&self) -> bool {
         self.liveness.is_at_long_work()
     }
 
     /// Logs the group's time with an op that has no effect. Waits at most `STAMP_WAIT_MAX`, and returns true if the op
     /// is known to be committed.
-    pub(crate) async fn stamp(&self) -> bool {
+    #[doc(hidden)]
+    pub async fn stamp(&self) -> bool {
         tokio::time::timeout(STAMP_WAIT_MAX, self.await_stamp()).await.unwrap_or(false)
     }
 

@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::clock::Timestamp;
-use crate::group::replica::handle::Group;
-use crate::group::state_machine::GroupState;
-use crate::keyspace::{Image, ImageKey, ParkedCapture, ReadAhead};
-use crate::ledger::TransferGrant;
-use crate::raft::blocking;
-use crate::slot::{Slot, SlotSet};
+use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_raft::blocking;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::TransferGrant;
+
+use crate::replica::handle::Group;
+use crate::state_machine::GroupState;
 
 /// A backup reads its keys twice: to count them, and to encode them.
 const PASS_COUNT: u64 = 2;
 
 /// An image that costs only the records which writers replace before they are visited. Those are visited, and freed,
 /// first. With an [`Image`], one small write would copy a whole sub-table, which no write's peak allows for.
-pub(crate) struct BackupImage {
+pub struct BackupImage {
     state: Arc<GroupState>,
     pub slots: SlotSet,
     stamp: Timestamp,
@@ -58,7 +59,8 @@ impl Group {
     }
 
     /// Like [`Self::take_image`], within the node's memory limit.
-    pub(crate) async fn take_backup_image(&self, wanted: SlotSet) -> Option<BackupImage> {
+    #[doc(hidden)]
+    pub async fn take_backup_image(&self, wanted: SlotSet) -> Option<BackupImage> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, slots| BackupImage {
             state: state.clone(),

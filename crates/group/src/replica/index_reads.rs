@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_keyspace::Lookup;
+use kvorum_protocol::slot::{KEY_SLOTS_PER_SLOT, KeySlot, Slot, SlotSet};
+use kvorum_raft::blocking;
+use kvorum_search::{Definition, Index, IndexStats};
 use tokio::time::Instant;
 
-use crate::group::indexing::{Fields, IndexId, KeyContent, Lack, Need};
-use crate::group::replica::handle::Group;
-use crate::keyspace::Lookup;
-use crate::raft::blocking;
-use crate::search::{Definition, Index, IndexStats};
-use crate::slot::{KEY_SLOTS_PER_SLOT, KeySlot, Slot, SlotSet};
+use crate::indexing::{Fields, IndexId, KeyContent, Lack, Need};
+use crate::replica::handle::Group;
 
 /// How often a waiting search checks that its replica still leads.
 const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
 
 /// Why a replica has not run a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IndexFailure {
+pub enum IndexFailure {
     /// The replica does not lead, does not know the index, or could not log the time. The origin tries again.
     NotDone,
     /// The index has not caught up with the keys in time.
@@ -30,7 +30,7 @@ pub(crate) enum IndexFailure {
 
 /// One index of one replica, as of its last cut.
 #[derive(Debug, Clone)]
-pub(crate) struct IndexFigures {
+pub struct IndexFigures {
     pub id: IndexId,
     pub stats: IndexStats,
     /// What the index adds to `used_memory`.
@@ -44,7 +44,8 @@ pub(crate) struct IndexFigures {
 
 impl Group {
     /// Sets the indexes that this replica keeps. An older version than the present one is ignored.
-    pub(crate) fn set_indexes(&self, version: u64, indexes: &[(IndexId, Arc<Definition>)]) {
+    #[doc(hidden)]
+    pub fn set_indexes(&self, version: u64, indexes: &[(IndexId, Arc<Definition>)]) {
         let mut definitions = self.indexing.definitions.lock();
         if version >= definitions.0 {
             *definitions = (version, Arc::new(indexes.iter().cloned().collect()));
@@ -52,7 +53,8 @@ impl Group {
         }
     }
 
-    pub(crate) fn indexes_version(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn indexes_version(&self) -> u64 {
         self.indexing.definitions.lock().0
     }
 
@@ -61,7 +63,8 @@ impl Group {
     ///
     /// § The cut has every write that was acknowledged before the call, because the marks are counted while the
     /// leadership is confirmed. It has no key or field that was due by then.
-    pub(crate) async fn read_indexes_of<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn read_indexes_of<T: Send + 'static>(
         &self,
         ids: Vec<IndexId>,
         (wanted, fields): (SlotSet, Fields),
@@ -129,7 +132,8 @@ impl Group {
     }
 
     /// Marks the keys that a search returns as read. Otherwise eviction would take a cache's best entries.
-    pub(crate) fn note_found<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    #[doc(hidden)]
+    pub fn note_found<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let time = self.time();
         for key in keys {
             self.keyspace().read_isolated(KeySlot::of_key(key), 0, |bucket| match bucket.peek(key, time) {
@@ -140,7 +144,8 @@ impl Group {
     }
 
     /// One element for each index that was set, also before its first cut.
-    pub(crate) fn index_figures(&self) -> Vec<IndexFigures> {
+    #[doc(hidden)]
+    pub fn index_figures(&self) -> Vec<IndexFigures> {
         let (definitions, keyspace) = (self.indexing.definitions.lock().1.clone(), self.keyspace());
         let owned_bucket_count = || Slot::all().filter(|slot| keyspace.owns(*slot)).count() * KEY_SLOTS_PER_SLOT;
         let figures_of = |id: &IndexId| {
@@ -161,13 +166,15 @@ impl Group {
 
     /// Whether a backfill is under way. § It does not count if its index is suspended, or before the log is
     /// replayed, because waiting for it might never end.
-    pub(crate) fn has_stale_index(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_stale_index(&self) -> bool {
         let is_under_way = |figures: &IndexFigures| figures.stale_bucket_count > 0 && !figures.is_suspended;
         self.index_figures().iter().any(is_under_way) && self.state.has_replayed()
     }
 
     /// What the replica adds to `used_memory`: its data and its indexes.
-    pub(crate) fn used_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn used_bytes(&self) -> u64 {
         self.state.used_bytes()
     }
 }

@@ -6,16 +6,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kvorum_command::Schemas;
+use kvorum_raft::{Disk, blocking};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Grant, Part};
 use tokio::time::Instant;
 
-use crate::collections::SortedMap;
-use crate::command::Schemas;
-use crate::group::indexing::{
+use crate::indexing::{
     Cutter, Definitions, Evictable, IndexId, Obstacle, Phase, Room, Shortfall, Space, StoredSuspension, Verdict, Wait,
 };
-use crate::group::replica::handle::Group;
-use crate::ledger::{Grant, Part};
-use crate::raft::{Disk, blocking};
+use crate::replica::handle::Group;
 
 /// The file in a replica's directory that lists its suspensions, in postcard.
 const SUSPENSIONS_FILE: &str = "suspended-indexes";
@@ -38,7 +38,8 @@ pub(super) struct IndexRoom {
 
 impl Group {
     /// To be called with each version of the node's definitions, from the replica's start on.
-    pub(crate) fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
+    #[doc(hidden)]
+    pub fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
         let mut inherited = self.indexing.inherited_id.lock();
         if inherited.is_none() || (self.indexes_version() < version && !self.has_caught_up()) {
             *inherited = Some(newest_id.unwrap_or(0));

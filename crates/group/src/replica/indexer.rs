@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::until_tick;
-use crate::group::indexing::{Cut, Cutter, Definitions, Evictable, Purse, Sizes, Space, Upkept, backlog_bytes_max};
-use crate::group::replica::handle::Group;
-use crate::group::replica::index_room::IndexRoom;
-use crate::raft::{blocking, failpoints};
+use kvorum_raft::{blocking, failpoints};
+use kvorum_runtime::clock::until_tick;
+
+use crate::indexing::{Cut, Cutter, Definitions, Evictable, Purse, Sizes, Space, Upkept, backlog_bytes_max};
+use crate::replica::handle::Group;
+use crate::replica::index_room::IndexRoom;
 
 const TICK: Duration = Duration::from_millis(100);
 /// How long writes gather for one cut, unless a search or the proposer waits for them.

@@ -12,15 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::election::sighted;
+use kvorum_raft::membership;
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::group::replica::handle::{Group, LAG_ENTRIES_MAX};
-use crate::group::replica::settings::Timers;
-use crate::group::state_machine::GroupRaft;
-use crate::raft::election::sighted;
-use crate::raft::membership;
+use crate::replica::handle::{Group, LAG_ENTRIES_MAX};
+use crate::replica::settings::Timers;
+use crate::state_machine::GroupRaft;
 
 /// A voter that a group may be handed over to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub type Late = BTreeSet<(NodeId, GroupId)>;
 
 /// Starts an election once every voter's lease for the `lost` leader has run out, unless a new leader was elected
 /// meanwhile.
-pub async fn succeed(
+pub(crate) async fn succeed(
     raft: GroupRaft,
     group: GroupId,
     own: ReplicaId,
@@ -104,7 +104,7 @@ pub async fn stand_first(group: Arc<Group>, timers: Timers) {
 ///
 /// The leader sends entries in the same order (`raft/lease/acks.rs`), because an heir that lacked the last entries
 /// would lose its election and waste a turn.
-pub fn turns(
+pub(crate) fn turns(
     group: GroupId,
     heirs: &[(ReplicaId, Option<NodeId>)],
     leaderships: &Leaderships,

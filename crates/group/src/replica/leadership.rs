@@ -8,22 +8,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use kvorum_raft::election::{LeaderSighting, RoleChanges, led_before, sighted, won};
+use kvorum_raft::log::Space;
+use kvorum_raft::{Acks, LeaderId, StoredMembership, Walls, lease_of};
+use kvorum_runtime::clock::{Boottime, Timestamp, alarm_unless_near, until_tick};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{DiskSpace, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, Timestamp, alarm_unless_near, until_tick};
-use crate::cluster::{DiskSpace, ReplicaId};
-use crate::group::proposer::{Intake, Leadership};
-use crate::group::replica::handle::{TransferError, TransferRequest};
-use crate::group::replica::leader_transfer::{self, Late, Leaderships};
-use crate::group::replica::liveness::{Liveness, Look};
-use crate::group::replica::settings::Reads;
-use crate::group::state_machine::{GroupRaft, GroupState};
-use crate::planted::{self, Bug};
-use crate::raft::election::{LeaderSighting, RoleChanges, led_before, sighted, won};
-use crate::raft::log::Space;
-use crate::raft::{Acks, LeaderId, StoredMembership, Walls, lease_of};
+use crate::proposer::{Intake, Leadership};
+use crate::replica::handle::{TransferError, TransferRequest};
+use crate::replica::leader_transfer::{self, Late, Leaderships};
+use crate::replica::liveness::{Liveness, Look};
+use crate::replica::settings::Reads;
+use crate::state_machine::{GroupRaft, GroupState};
 
 /// How often the lease is prolonged and the group clock slewed. A fraction of the lease (200 ms by default).
 const TICK: Duration = Duration::from_millis(20);
@@ -259,7 +259,7 @@ impl LeadershipTask {
         }
     }
 
-    fn warn_of_clock(&mut self, alarm: crate::clock::ClockAlarm) {
+    fn warn_of_clock(&mut self, alarm: kvorum_runtime::clock::ClockAlarm) {
         self.state.metrics.stamps_clamped.increment(1);
         let now = Instant::now();
         if self.clock_warned.is_none_or(|warned| now - warned > CLOCK_WARNING_INTERVAL) {

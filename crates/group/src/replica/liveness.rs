@@ -7,10 +7,9 @@
 
 use std::time::Duration;
 
+use kvorum_raft::DISK_WAIT_MAX;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::raft::DISK_WAIT_MAX;
 
 /// The longest that a client waits for an outcome during an outage; then its connection is closed.
 pub const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kvorum_command::{OpCode, plan_expire_due};
+use kvorum_config::Storage;
+use kvorum_keyspace::{DueKey, FIELDS_PER_STEP, Keyspace};
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_raft::log::{GroupLog, Space};
+use kvorum_raft::snapshot::LogSize;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_topology::GroupId;
 use tokio::sync::watch;
 
-use crate::clock::until_tick;
-use crate::cluster::GroupId;
-use crate::command::{OpCode, plan_expire_due};
-use crate::config::Storage;
-use crate::group::proposal::{Chunk, ChunkOutcome};
-use crate::group::replica::handle::Group;
-use crate::group::state_machine::Applied;
-use crate::keyspace::{DueKey, FIELDS_PER_STEP, Keyspace};
-use crate::ledger::{Grant, Part};
-use crate::protocol::Protocol;
-use crate::raft::log::{GroupLog, Space};
-use crate::raft::snapshot::LogSize;
-use crate::slot::{KeySlot, Slot};
+use crate::proposal::{Chunk, ChunkOutcome};
+use crate::replica::handle::Group;
+use crate::state_machine::Applied;
 
 const TICK: Duration = Duration::from_millis(100);
 const REPLAY_POLL: Duration = Duration::from_millis(20);
@@ -135,13 +135,15 @@ impl LogBounds {
 
 impl Group {
     /// Has the upkeep take a snapshot of all that is applied, however short the log is.
-    pub(crate) fn request_snapshot(&self) {
+    #[doc(hidden)]
+    pub fn request_snapshot(&self) {
         let applied = self.state().applied().log_id.map_or(0, |log_id| log_id.index);
         self.snapshot_wanted.fetch_max(applied, Ordering::Relaxed);
     }
 
     /// Whether a requested snapshot is not complete yet.
-    pub(crate) fn owes_snapshot(&self) -> bool {
+    #[doc(hidden)]
+    pub fn owes_snapshot(&self) -> bool {
         self.log.snapshot_index().unwrap_or(0) < self.snapshot_wanted.load(Ordering::Relaxed)
     }
 }
@@ -349,8 +351,9 @@ async fn free_flushed(keyspace: &Keyspace) {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::{HashSecret, Position, SlotState, Value};
+
     use super::*;
-    use crate::keyspace::{self, HashSecret, Position, SlotState, Value};
 
     fn bounds_of(by_data_bytes: u64) -> LogBounds {
         LogBounds { log_bytes_max: 800, by_data_bytes, data_bytes: by_data_bytes, entries_in_room: u64::MAX }
@@ -393,7 +396,7 @@ mod tests {
             let applied = keyspace.apply(key_slot, position, |bucket| {
                 bucket.insert(key.as_bytes(), Value::Slice(b"v"), None);
             });
-            assert!(matches!(applied, keyspace::Applied::Done(())));
+            assert!(matches!(applied, kvorum_keyspace::Applied::Done(())));
         }
         keyspace.flush(key_slot, Position { index: 30_000, op: 0 });
         let mut freeing = std::pin::pin!(free_flushed(&keyspace));

@@ -10,6 +10,15 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::Stream;
+use kvorum_raft::batch::{self, BatchHeader, BatchKind, Origin};
+use kvorum_raft::election::{led_before, sighted, won};
+use kvorum_raft::log::{Committed, Disk, GroupLog};
+use kvorum_raft::snapshot::{PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter, wait_for_more};
+use kvorum_raft::{
+    Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, is_full,
+};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{Event, FIRST_LEVEL, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
 use openraft::EntryPayload;
 use openraft::alias::SnapshotOf;
 use openraft::errors::ClientWriteError;
@@ -17,16 +26,6 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
-
-use crate::clock::Timestamp;
-use crate::cluster::{Event, FIRST_LEVEL, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
-use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
-use crate::raft::election::{led_before, sighted, won};
-use crate::raft::log::{Committed, Disk, GroupLog};
-use crate::raft::snapshot::{PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter, wait_for_more};
-use crate::raft::{
-    Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, is_full,
-};
 
 pub type MetaRaft = openraft::Raft<TypeConfig, MetaMachine>;
 
@@ -132,16 +131,16 @@ impl MetaState {
     }
 
     /// This replica's own leadership, if it leads.
-    pub fn leadership(&self, raft: &MetaRaft) -> Option<LeaderId> {
+    pub(crate) fn leadership(&self, raft: &MetaRaft) -> Option<LeaderId> {
         won(raft, self.found_term)
     }
 
     /// The meta group's leader and its term, as this replica knows them.
-    pub fn leader(&self, raft: &MetaRaft) -> (u64, Option<ReplicaId>) {
+    pub(crate) fn leader(&self, raft: &MetaRaft) -> (u64, Option<ReplicaId>) {
         sighted(raft, self.found_term)
     }
 
-    pub fn led_before(&self, raft: &MetaRaft) -> bool {
+    pub(crate) fn led_before(&self, raft: &MetaRaft) -> bool {
         led_before(raft, self.replica, self.found_term)
     }
 
@@ -167,7 +166,7 @@ impl MetaState {
     }
 
     /// Makes `topology` the newest one, unless a later epoch is known.
-    pub(crate) fn publish(&self, topology: Option<&Topology>) {
+    pub fn publish(&self, topology: Option<&Topology>) {
         let Some(topology) = topology else { return };
         self.topology.send_if_modified(|known| {
             // Replay after a restart passes through older topologies, which must not replace the topology that the node
@@ -378,8 +377,9 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{CONFIG_LEVEL, ConfigChange, ConfigSource, fixture_topology};
+
     use super::*;
-    use crate::cluster::{CONFIG_LEVEL, ConfigChange, ConfigSource, fixture_topology};
 
     #[test]
     fn snapshots_hold_the_archived_events_and_those_without_any_are_read() {

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::log::{GroupLog, Pin};
+use kvorum_raft::membership::{self, ChangeError, MembershipStatus};
+use kvorum_raft::{Acks, LeaderId};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{MetaOp, MetaOutcome, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::cluster::{MetaOp, MetaOutcome, NodeId, ReplicaId};
-use crate::collections::CollectTree;
-use crate::group::replica::meta::{self, MetaRaft, MetaState, ProposeError};
-use crate::group::replica::retention;
-use crate::raft::log::{GroupLog, Pin};
-use crate::raft::membership::{self, ChangeError, MembershipStatus};
-use crate::raft::{Acks, LeaderId};
+use crate::replica::meta::{self, MetaRaft, MetaState, ProposeError};
+use crate::replica::retention;
 
 /// The replica has caught up if it lacks at most this many committed entries.
 const LAG_ENTRIES_MAX: u64 = 64;
 
 #[derive(Debug, Clone)]
-pub(crate) struct MetaGroup {
+pub struct MetaGroup {
     pub(super) raft: MetaRaft,
     pub acks: Arc<Acks>,
     pub state: Arc<MetaState>,

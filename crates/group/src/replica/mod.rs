@@ -60,21 +60,20 @@ mod trimming;
 mod waiting;
 mod watching;
 
-pub(crate) use extract::{Extract, ExtractedEntry, SupplyError};
+pub use extract::{Extract, ExtractedEntry, SupplyError};
 pub use handle::{Group, NoLeader, TransferError};
-pub(crate) use image::BackupImage;
-pub(crate) use index_reads::{IndexFailure, IndexFigures};
+pub use image::BackupImage;
+pub use index_reads::{IndexFailure, IndexFigures};
 pub use leader_transfer::{Heir, Late, Leaderships};
 pub use liveness::OUTCOME_WAIT_MAX;
 pub use meta::{MetaState, ProposeError};
-pub(crate) use meta_group::MetaGroup;
-#[cfg(test)]
+pub use meta_group::MetaGroup;
+#[cfg(debug_assertions)]
 pub use moves::TROUBLE_BYTES_MAX;
 pub use read_rounds::{Confirmation, Staleness};
 pub use replica_reads::answer_read_index;
 pub use settings::{Reads, Timers};
-pub(crate) use slot_copy::SlotImage;
-pub(crate) use start::MetaReplica;
-pub use start::{Founding, Replica, ReplicaSeed};
+pub use slot_copy::SlotImage;
+pub use start::{Founding, MetaReplica, Replica, ReplicaSeed};
 pub use waiting::Waiting;
 pub use watching::Watch;

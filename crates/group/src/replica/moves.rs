@@ -3,17 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kvorum_keyspace::rdb::file::shown_key;
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::blocking;
+use kvorum_runtime::ledger::{POLL_INTERVAL, signed};
+use kvorum_topology::MoveId;
 use tokio::time::Instant;
 
-use crate::cluster::MoveId;
-use crate::group::proposal::{Chunk, ChunkOutcome};
-use crate::group::replica::handle::{Group, NoLeader};
-use crate::group::state_machine::{Held, MoveOp, Moved};
-use crate::ledger::{POLL_INTERVAL, signed};
-use crate::protocol::Protocol;
-use crate::raft::blocking;
-use crate::rdb::file::shown_key;
-use crate::slot::Slot;
+use crate::proposal::{Chunk, ChunkOutcome};
+use crate::replica::handle::{Group, NoLeader};
+use crate::state_machine::{Held, MoveOp, Moved};
 
 /// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
@@ -31,7 +31,8 @@ const NAMED_RULES_MAX: usize = 10;
 
 impl Group {
     /// Names the compaction rules that would end if any slot left the group, if there are such rules.
-    pub(crate) async fn rules_across_slots(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub async fn rules_across_slots(&self) -> Option<String> {
         let state = self.state.clone();
         if !state.keyspace.links_across_slots() || state.keyspace.key_slots_with_series().next().is_none() {
             return None;
@@ -107,7 +108,8 @@ impl Group {
     /// Whether the group's nodes can hold `bytes` more of arriving slots. § A node with replicas of both groups holds a
     /// moving slot twice, so a cache that evicted whatever a move needs could lose all its keys. Of the bytes,
     /// `movable_bytes` can spill.
-    pub(crate) fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
+    #[doc(hidden)]
+    pub fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
         let memory = &self.memory;
         let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_room_bytes().unwrap_or(0)));
         let (growth_bytes, moving_bytes) = (memory.room(self.id()).growth_bytes, signed(memory.moving_bytes()));
@@ -119,7 +121,8 @@ impl Group {
     }
 
     /// Waits until the group's nodes have free memory for a page, and takes it from the credit. Cancel-safe.
-    pub(crate) async fn spend_on_page(&self, bytes: u64) {
+    #[doc(hidden)]
+    pub async fn spend_on_page(&self, bytes: u64) {
         // Other moves, and the clients, need room too.
         while self.memory.room(self.id()).free_bytes() < 4 * PAGE_COPIES * bytes {
             self.memory.ledger.note_awaited();

@@ -6,11 +6,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-
-use crate::clock::{Boottime, Timestamp};
-use crate::planted::{self, Bug};
 
 /// After a read with a staleness bound, rounds go on for this long, so that the next read finds a recent one.
 const REFRESH_FOR: Duration = Duration::from_secs(10);

@@ -7,17 +7,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_raft::{Ask, LogId, Transport};
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::group::replica::handle::Group;
-use crate::group::replica::read_rounds::{Confirmation, Ended, Staleness};
-use crate::keyspace::{Keyspace, Time};
-use crate::planted::{self, Bug};
-use crate::raft::{Ask, LogId, Transport};
+use crate::replica::handle::Group;
+use crate::replica::read_rounds::{Confirmation, Ended, Staleness};
 
 /// § The feature level that reads at followers need. Leaders of release 0.1 tell followers of commits that they have
 /// not applied themselves, and at this level no such leader is left.
@@ -79,7 +79,8 @@ impl Group {
     }
 
     /// Delays the apply of each later entry by `ms` milliseconds.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn delay_applies(&self, ms: u64) {
         self.state.progress.delay_ms.store(ms, Ordering::Relaxed);
     }

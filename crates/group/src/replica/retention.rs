@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kvorum_raft::log::{GroupLog, NodeLog, Pin, Space};
+use kvorum_raft::snapshot::DiskPlan;
+use kvorum_raft::{GROUPS_DIRECTORY, TypeConfig};
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::group::replica::handle::Group;
-use crate::group::replica::maintenance::ENTRIES_PURGED_AT_ONCE;
-use crate::raft::log::{GroupLog, NodeLog, Pin, Space};
-use crate::raft::snapshot::DiskPlan;
-use crate::raft::{GROUPS_DIRECTORY, TypeConfig};
+use crate::replica::handle::Group;
+use crate::replica::maintenance::ENTRIES_PURGED_AT_ONCE;
 
 /// The pause between two steps of a purge.
 const STEP: Duration = Duration::from_millis(10);
@@ -54,7 +54,7 @@ pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_
 
 /// Purges the entries of `pin` as far as a snapshot covers them, or else takes a newer snapshot for the next call.
 /// § Uncommitted entries are written to the log again, since without a quorum they may stay uncommitted for days.
-pub async fn release<SM>(raft: openraft::Raft<TypeConfig, SM>, log: GroupLog, pin: Pin)
+pub(crate) async fn release<SM>(raft: openraft::Raft<TypeConfig, SM>, log: GroupLog, pin: Pin)
 where
     SM: RaftStateMachine<TypeConfig>,
 {
@@ -107,21 +107,22 @@ fn replicas_directory(data_directory: &Path) -> PathBuf {
 }
 
 /// The directory of a replica's snapshots.
-pub fn replica_directory(data_directory: &Path, group: GroupId, replica: ReplicaId) -> PathBuf {
+pub(crate) fn replica_directory(data_directory: &Path, group: GroupId, replica: ReplicaId) -> PathBuf {
     replicas_directory(data_directory).join(format!("{group}-{replica}"))
 }
 
 /// The replica that owns this directory, or `None` if the name is not that of a replica's directory.
-pub fn replica_of(directory: &Path) -> Option<(GroupId, ReplicaId)> {
+pub(crate) fn replica_of(directory: &Path) -> Option<(GroupId, ReplicaId)> {
     let (group, replica) = directory.file_name()?.to_str()?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?)))
 }
 
 #[cfg(test)]
 mod tests {
+    use kvorum_raft::log::{Fsync, LogOptions};
+    use kvorum_raft::{LeaderId, LogId};
+
     use super::*;
-    use crate::raft::log::{Fsync, LogOptions};
-    use crate::raft::{LeaderId, LogId};
 
     #[test]
     fn what_is_left_of_other_replicas_is_forgotten_for_good() {

@@ -6,17 +6,18 @@
 
 use std::sync::Arc;
 
-use crate::group::replica::handle::Group;
-use crate::group::state_machine::{CopyHead, GroupState};
-use crate::keyspace::{Bucket, Delta, Encoded, ParkedCapture, ReadAhead};
-use crate::ledger::TransferGrant;
-use crate::slot::{Slot, SlotSet};
+use kvorum_keyspace::{Bucket, Delta, Encoded, ParkedCapture, ReadAhead};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::ledger::TransferGrant;
+
+use crate::replica::handle::Group;
+use crate::state_machine::{CopyHead, GroupState};
 
 /// A page is longer only for a long key.
 const PAGE_BYTES_MAX: usize = 160 << 10;
 
 /// Like a backup's image, it costs only the records that writers replace before they are sent.
-pub(crate) struct SlotImage {
+pub struct SlotImage {
     state: Arc<GroupState>,
     installs: u64,
     capture: Option<ParkedCapture>,
@@ -27,7 +28,8 @@ pub(crate) struct SlotImage {
 
 impl Group {
     /// An image of those `wanted` slots that this leader serves.
-    pub(crate) async fn take_slot_image(&self, wanted: SlotSet) -> Option<(CopyHead, SlotImage)> {
+    #[doc(hidden)]
+    pub async fn take_slot_image(&self, wanted: SlotSet) -> Option<(CopyHead, SlotImage)> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, served: SlotSet| {
             let (keyspace, slots) = (&state.keyspace, served.without(&served.without(&wanted)));

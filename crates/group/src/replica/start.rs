@@ -9,6 +9,19 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use kvorum_config::Storage;
+use kvorum_keyspace::{HashSecret, Keyspace};
+use kvorum_raft::election::{LeaderSighting, RoleChanges, won};
+use kvorum_raft::log::{Disk, GroupLog, NodeLog, Space};
+use kvorum_raft::snapshot::{SnapshotFiles, SnapshotTurns};
+use kvorum_raft::{
+    Acks, Entry, LeaderId, LogId, Member, OfferedSnapshot, ReplicaPlace, SET_ASIDE, Transport, Walls,
+    blocking_on_new_thread, restart_vote_delay, stand_in,
+};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_topology::{GroupId, NodeId, ReplicaId, Topology};
 use openraft::Membership;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
@@ -19,48 +32,36 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
-use crate::collections::CollectTree;
-use crate::config::Storage;
-use crate::group::memory::{Evictor, MemoryAccounts};
-use crate::group::outcomes::OutcomeTable;
-use crate::group::proposal::{Cycle, Submission, submissions};
-use crate::group::proposer::{Intake, Proposer, ProposerParts};
-use crate::group::replica::graph_keeper::keep_vector_graphs;
-use crate::group::replica::handle::Group;
-use crate::group::replica::index_room::IndexRoom;
-use crate::group::replica::indexer::keep_indexes;
-use crate::group::replica::leader_transfer::{Late, Leaderships};
-use crate::group::replica::leadership::LeadershipTask;
-use crate::group::replica::maintenance::{FoundingSlots, Upkeep, keep_account};
-use crate::group::replica::meta::{MetaMachine, MetaRaft, MetaState};
-use crate::group::replica::meta_group::MetaGroup;
-use crate::group::replica::read_rounds::ReadRounds;
-use crate::group::replica::replica_reads::run_read_rounds;
-use crate::group::replica::retention::replica_directory;
-use crate::group::replica::settings::{Reads, Timers};
-use crate::group::replica::trimming::Trimmer;
-use crate::group::state_machine::{
+use crate::memory::{Evictor, MemoryAccounts};
+use crate::outcomes::OutcomeTable;
+use crate::proposal::{Cycle, Submission, submissions};
+use crate::proposer::{Intake, Proposer, ProposerParts};
+use crate::replica::graph_keeper::keep_vector_graphs;
+use crate::replica::handle::Group;
+use crate::replica::index_room::IndexRoom;
+use crate::replica::indexer::keep_indexes;
+use crate::replica::leader_transfer::{Late, Leaderships};
+use crate::replica::leadership::LeadershipTask;
+use crate::replica::maintenance::{FoundingSlots, Upkeep, keep_account};
+use crate::replica::meta::{MetaMachine, MetaRaft, MetaState};
+use crate::replica::meta_group::MetaGroup;
+use crate::replica::read_rounds::ReadRounds;
+use crate::replica::replica_reads::run_read_rounds;
+use crate::replica::retention::replica_directory;
+use crate::replica::settings::{Reads, Timers};
+use crate::replica::trimming::Trimmer;
+use crate::state_machine::{
     ApplyRoom, GroupMachine, GroupRaft, GroupState, GrowthGate, MemoryReplica, ObserverCell, Reporter, SnapshotStore,
     WaitsEnd,
 };
-use crate::keyspace::{HashSecret, Keyspace};
-use crate::planted::{self, Bug};
-use crate::raft::election::{LeaderSighting, RoleChanges, won};
-use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
-use crate::raft::snapshot::{SnapshotFiles, SnapshotTurns};
-use crate::raft::{
-    Acks, Entry, LeaderId, LogId, Member, OfferedSnapshot, ReplicaPlace, SET_ASIDE, Transport, Walls,
-    blocking_on_new_thread, promise, stand_in,
-};
-use crate::task::{self, Spawn};
 
 const TRANSFERS_MAX: usize = 8;
 
 /// What every replica of a node is started with.
 #[derive(Clone)]
 pub struct ReplicaSeed {
-    pub(crate) duties: Arc<crate::group::state_machine::PairDuties>,
+    #[doc(hidden)]
+    pub duties: Arc<crate::state_machine::PairDuties>,
     pub data_directory: PathBuf,
     pub log: NodeLog,
     /// The storage of the data groups. The meta group is always on disk.
@@ -170,8 +171,8 @@ impl ReplicaSeed {
     /// § Delays the start of a replica that has ever voted, so that it casts no vote while a lease may still rest on
     /// one of its answers from before the restart.
     async fn wait_out_lost_leases(&self, replica: ReplicaId, log: &GroupLog) {
-        let timeouts = promise::Timeouts { promised: self.promised, current: self.timers.election_max };
-        let delay = promise::start_delay(replica, log.vote(), timeouts);
+        let timeouts = restart_vote_delay::Timeouts { promised: self.promised, current: self.timers.election_max };
+        let delay = restart_vote_delay::start_delay(replica, log.vote(), timeouts);
         if !delay.is_zero() && !planted::is(Bug::NoWaitAfterRestart) {
             tokio::time::sleep_until(self.started + delay).await;
         }
@@ -411,8 +412,8 @@ async fn end_with_failure(group: Arc<Group>, stopping: Arc<AtomicBool>, failed: 
 }
 
 /// Watches openraft's core until it ends. If the core stopped by itself, as after a log failure, this stops the node.
-async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::TypeConfig>>(
-    raft: openraft::Raft<crate::raft::TypeConfig, SM>,
+async fn supervise<SM: openraft::storage::RaftStateMachine<kvorum_raft::TypeConfig>>(
+    raft: openraft::Raft<kvorum_raft::TypeConfig, SM>,
     group: GroupId,
     stopping: Arc<AtomicBool>,
     failed: mpsc::Sender<String>,
@@ -454,7 +455,7 @@ async fn report_meta_leader(raft: MetaRaft, state: Arc<MetaState>, sightings: mp
 
 /// The node's replica of the meta group.
 #[derive(Debug)]
-pub(crate) struct MetaReplica {
+pub struct MetaReplica {
     pub group: MetaGroup,
     tasks: JoinSet<()>,
 }

@@ -5,16 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_keyspace::{HashSecret, Keyspace};
+use kvorum_raft::{Batch, Entry, Fsync, GroupLog, LogOptions, NodeLog, RealDisk, SnapshotTurns, TypeConfig, log_id_at};
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, StorageError};
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::group::replica::meta::{MetaMachine, MetaState};
-use crate::group::state_machine::{GroupMachine, GroupState, SnapshotStore};
-use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::{Batch, Entry, Fsync, GroupLog, LogOptions, NodeLog, RealDisk, SnapshotTurns, TypeConfig, log_id_at};
+use crate::replica::meta::{MetaMachine, MetaState};
+use crate::state_machine::{GroupMachine, GroupState, SnapshotStore};
 
 const KEY: (GroupId, ReplicaId) = (GroupId(1), ReplicaId(1));
 
@@ -31,7 +31,7 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (tempfile::TempDir, NodeLo
         let node_log = open(&directory.path().join("log"));
         let log = node_log.group(KEY.0, KEY.1);
         let state = Arc::new(GroupState::new(KEY.0, KEY.1, 7, Keyspace::new(HashSecret([1; 4])), None));
-        let snapshots = crate::raft::run_unpaused(SnapshotStore::open(
+        let snapshots = kvorum_raft::run_unpaused(SnapshotStore::open(
             Arc::new(RealDisk),
             directory.path().join("snapshots"),
             SnapshotTurns::new(0),
@@ -60,7 +60,7 @@ async fn a_replica_that_lost_the_snapshot_its_log_continues_is_refused() {
     log.blocking_append((0..10).map(entry).collect::<Vec<_>>()).await.expect("appends");
     let machine = |log: &GroupLog| {
         let state = Arc::new(GroupState::new(KEY.0, KEY.1, 7, Keyspace::new(HashSecret([1; 4])), None));
-        let snapshots = crate::raft::run_unpaused(SnapshotStore::open(
+        let snapshots = kvorum_raft::run_unpaused(SnapshotStore::open(
             Arc::new(RealDisk),
             place.clone(),
             SnapshotTurns::new(0),

@@ -7,17 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::log::NodeLog;
+use kvorum_raft::membership;
+use kvorum_runtime::clock::{Boottime, until_tick};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Grant, Part, Patience};
+use kvorum_topology::ReplicaId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, until_tick};
-use crate::cluster::ReplicaId;
-use crate::collections::SortedMap;
-use crate::group::replica::handle::Group;
-use crate::group::replica::maintenance::ENTRIES_PURGED_AT_ONCE;
-use crate::ledger::{Grant, Part, Patience};
-use crate::raft::log::NodeLog;
-use crate::raft::membership;
+use crate::replica::handle::Group;
+use crate::replica::maintenance::ENTRIES_PURGED_AT_ONCE;
 
 /// How often a log that grows slowly is trimmed.
 const TICK: Duration = Duration::from_millis(100);

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use kvorum_command::WireError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::command::WireError;
-use crate::group::outcomes::CallTicket;
-use crate::group::proposal::{AwaitedKeys, BlockingRequest, Chunk, ChunkOutcome, WaiterId};
-use crate::group::replica::handle::Group;
+use crate::outcomes::CallTicket;
+use crate::proposal::{AwaitedKeys, BlockingRequest, Chunk, ChunkOutcome, WaiterId};
+use crate::replica::handle::Group;
 
 /// A client's place among a group's waiters. Dropping it gives the place up.
 #[derive(Debug)]
@@ -28,11 +28,13 @@ impl Group {
         self.state.waiters.awaited_keys()
     }
 
-    pub(crate) fn has_waiters(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_waiters(&self) -> bool {
         self.state.waiters.is_in_use()
     }
 
-    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn is_awaited(&self, key: &[u8]) -> bool {
         self.state.waiters.is_awaited(key)
     }
 
@@ -45,7 +47,8 @@ impl Group {
     ///
     /// § If `gone` ends before the first attempt does, that attempt is the last one. The next entry may follow at once,
     /// and must not serve a client that has gone.
-    pub(crate) async fn begin_waiting_for(
+    #[doc(hidden)]
+    pub async fn begin_waiting_for(
         &self,
         request: BlockingRequest,
         ticket: Option<CallTicket>,

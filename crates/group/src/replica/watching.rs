@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use kvorum_keyspace::{Listening, Lookup, NotOwned, SlotState};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
 
-use crate::group::proposal::{Evaluation, Watcher};
-use crate::group::replica::handle::Group;
-use crate::group::state_machine::GroupState;
-use crate::keyspace::{Listening, Lookup, NotOwned, SlotState};
-use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use crate::proposal::{Evaluation, Watcher};
+use crate::replica::handle::Group;
+use crate::state_machine::GroupState;
 
 /// The keys of one WATCH command. Dropping it ends the watch.
 #[derive(Debug)]

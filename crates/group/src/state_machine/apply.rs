@@ -11,24 +11,24 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use kvorum_command::op::{self, DecodeError, EntryFacts, Op};
+use kvorum_command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
+use kvorum_keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
+use kvorum_protocol::slot::Spread;
+use kvorum_protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
+use kvorum_raft::batch::{self, BatchKind};
+use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
+use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 
-use crate::clock::Timestamp;
-use crate::command::op::{self, DecodeError, EntryFacts, Op};
-use crate::command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
-use crate::group::outcomes::{Awaited, CallOutcome, Marker};
-use crate::group::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::observer::Report;
-use crate::group::state_machine::standby_ops::replayed_facts;
-use crate::group::state_machine::{following, group_op};
-use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
-use crate::planted::{self, Bug};
-use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
-use crate::raft::batch::{self, BatchKind};
-use crate::raft::log::{READ_BYTES_MAX, ReplicaMarks};
-use crate::raft::{Batch, Entry, LogId, StoredMembership};
-use crate::slot::Spread;
+use crate::outcomes::{Awaited, CallOutcome, Marker};
+use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::observer::Report;
+use crate::state_machine::standby_ops::replayed_facts;
+use crate::state_machine::{following, group_op};
 
 /// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
 /// apply, while leaders on the same thread have heartbeats to send and clients to serve.
@@ -82,7 +82,7 @@ pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
 
 /// Where a batch that is applied directly will lie in its entry; see `direct.rs`.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::group) struct EntryPlace {
+pub(crate) struct EntryPlace {
     pub log_id: LogId,
     /// The entry's sequence number. The batch's own number only identifies its pending chunks.
     pub seq: u64,
@@ -118,7 +118,7 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
             ops = count as usize + batch.0.len() / BYTES_PER_OP;
         }
     }
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     state.witness(entry.log_id, if let EntryPayload::Normal(batch) = &entry.payload { Some(batch) } else { None });
     let mut new_leader = false;
     state.update_applied(|applied| {
@@ -149,7 +149,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
         return Err(corrupt(log_id, &"a meta op in a data group's log"));
     }
     let first_row = Outline::all(&body).next().and_then(|op| table::row_of(op.header.code));
-    crate::task::name_command(first_row.map_or("", |row| row.name));
+    kvorum_runtime::task::name_command(first_row.map_or("", |row| row.name));
     state.note_level(header.level);
     let stamp = state.advance_stamp(log_id.index, header.stamp);
     state.outcomes.expire(stamp);
@@ -174,7 +174,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
         Some(entry) => {
             let commit_time = entry.proposed.elapsed();
             state.metrics.commit_seconds.record(commit_time);
-            crate::metrics::COMMIT_TIMES.record(commit_time);
+            kvorum_runtime::metrics::COMMIT_TIMES.record(commit_time);
             for submission in entry.submissions {
                 // End the isolation before the attempts of blocked clients, which come after all transactions and may
                 // be reads.
@@ -378,9 +378,9 @@ impl<'a> EntryRun<'a> {
         if self.state.waiters.is_in_use() && self.wait.is_none() {
             self.state.waiters.note_applied(Outline::of(&op));
         }
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         if self.is_own {
-            crate::group::state_machine::probe::call(&self.state.keyspace, self.facts.stamp);
+            crate::state_machine::probe::call(&self.state.keyspace, self.facts.stamp);
         }
         Ok(())
     }
@@ -469,12 +469,13 @@ impl<'a> EntryRun<'a> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::{HashSecret, Keyspace};
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_runtime::clock::Timestamp;
+    use kvorum_topology::{GroupId, MoveId, ReplicaId};
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::cluster::{GroupId, MoveId, ReplicaId};
-    use crate::group::state_machine::slots::{Attempt, MoveOp, checksum_of};
-    use crate::keyspace::{HashSecret, Keyspace};
-    use crate::slot::KeySlot;
+    use crate::state_machine::slots::{Attempt, MoveOp, checksum_of};
 
     #[test]
     fn what_follows_an_adoption_in_one_entry_has_the_time_that_came_with_it() {

@@ -17,15 +17,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use kvorum_config::ConfigTable;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::Balance;
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::config::ConfigTable;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::room::Thread;
-use crate::ledger::Balance;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::room::Thread;
 
 /// A replica may grow by this much before it compares its stamp with the others' again.
 pub(super) const STEP_BYTES: u64 = 1 << 20;
@@ -114,7 +114,7 @@ impl CatchUp {
 
     /// § Call this for all replicas that are about to start, before any of them does. Otherwise a newer snapshot could
     /// be loaded before the node knows of an older one.
-    pub(crate) fn expect_start(&self, group: GroupId) {
+    pub fn expect_start(&self, group: GroupId) {
         self.unsized_groups.lock().push(group);
     }
 
@@ -134,7 +134,7 @@ impl CatchUp {
     }
 
     /// A replica that has long waited for memory, and the limit that it needs.
-    pub(crate) fn needed_limit(&self) -> Option<(GroupId, u64)> {
+    pub fn needed_limit(&self) -> Option<(GroupId, u64)> {
         self.states()
             .iter()
             .find_map(|state| Some((state.id, state.room.needed_limit_bytes().or_else(|| state.limit_to_receive())?)))

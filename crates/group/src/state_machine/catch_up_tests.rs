@@ -3,14 +3,14 @@
 use std::cell::Cell;
 
 use futures_util::{FutureExt, poll};
+use kvorum_config::Config;
+use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Value};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::{LeaderId, LogId};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{GroupId, ReplicaId};
 
 use super::*;
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::config::Config;
-use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Value};
-use crate::raft::{LeaderId, LogId};
-use crate::slot::KeySlot;
 
 const COMMITTED: u64 = 1000;
 

@@ -3,15 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
+use kvorum_command::op::OpReader;
+use kvorum_command::{NeededStubs, OpCode, Outline};
+use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Keyspace, Picked, Urgency};
+use kvorum_raft::{Batch, Entry, batch, blocking, pause};
 use openraft::EntryPayload;
 
-use crate::command::op::OpReader;
-use crate::command::{NeededStubs, OpCode, Outline};
-use crate::group::outcomes::Marker;
-use crate::group::state_machine::apply::APPLIED_AT_ONCE;
-use crate::group::state_machine::group_state::GroupState;
-use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Keyspace, Picked, Urgency};
-use crate::raft::{Batch, Entry, batch, blocking, pause};
+use crate::outcomes::Marker;
+use crate::state_machine::apply::APPLIED_AT_ONCE;
+use crate::state_machine::group_state::GroupState;
 
 impl GroupState {
     /// § The caller holds the apply turn until the entry is applied. `extra_ops` is the entry's `extra_ops_max`.

@@ -3,13 +3,13 @@
 //! A step is logged only if [`Cursors::admits`] it, with no other entry in flight (`proposer/following.rs`). So links
 //! of several nodes may race, and a link may repeat a batch whose outcome it does not know.
 
+use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
 use serde::{Deserialize, Serialize};
 
-use crate::group::state_machine::following::ResumePoint;
-use crate::slot::{KeySlot, KeySlotRanges};
+use crate::state_machine::following::ResumePoint;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Cursors {
+pub struct Cursors {
     /// That of the meta group's record.
     pub generation: u64,
     pub is_following: bool,
@@ -20,7 +20,7 @@ pub(crate) struct Cursors {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     pub stream: u64,
     /// Names the last batch. Links draw their tags at random.
     pub tag: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Cursor {
 
 /// How the writes of a batch have fared. Replicas may differ in this, so nothing that is replicated depends on it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum BatchResult {
+pub enum BatchResult {
     #[default]
     Applied,
     /// A replay over a snapshot has skipped a write, and cannot tell whether it failed.
@@ -41,7 +41,7 @@ pub(crate) enum BatchResult {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum StreamStep {
+pub enum StreamStep {
     Begin {
         generation: u64,
     },
@@ -63,7 +63,7 @@ pub(crate) enum StreamStep {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum BatchPlace {
+pub enum BatchPlace {
     /// A snapshot of these key slots begins, and takes them over from older streams.
     Copy(KeySlotRanges),
     Load,

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvorum_raft::{Batch, Entry, LeaderId, LogId, batch};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use crate::group::state_machine::apply::{APPLIED_AT_ONCE, EntryPlace, apply_part, extra_ops_of_batch};
-use crate::group::state_machine::cold_keys::needed_stubs;
-use crate::group::state_machine::group_state::GroupState;
-use crate::raft::{Batch, Entry, LeaderId, LogId, batch};
+use crate::state_machine::apply::{APPLIED_AT_ONCE, EntryPlace, apply_part, extra_ops_of_batch};
+use crate::state_machine::cold_keys::needed_stubs;
+use crate::state_machine::group_state::GroupState;
 
 /// Limit on the entries that are applied and not yet handed over. Beyond it, writes wait for openraft as usual.
 const AHEAD_MAX: usize = 64;
@@ -31,7 +31,7 @@ impl GroupState {
     ///
     /// § The group must never have had another member. Then no other replica can take the leadership, or even raise
     /// the term, so the proposer's entries are the only ones, and each is committed once it exists.
-    pub(in crate::group) fn next_direct_id(&self, leader: LeaderId) -> Option<LogId> {
+    pub(crate) fn next_direct_id(&self, leader: LeaderId) -> Option<LogId> {
         let direct = &self.direct;
         if !direct.is_possible || direct.has_ended.load(Ordering::SeqCst) || direct.ahead.lock().len() >= AHEAD_MAX {
             return None;
@@ -41,14 +41,14 @@ impl GroupState {
     }
 
     /// Shuts the direct path for good. Returns true if an entry may still be open.
-    pub(in crate::group) fn end_direct_path(&self) -> bool {
+    pub(crate) fn end_direct_path(&self) -> bool {
         self.direct.has_ended.store(true, Ordering::SeqCst);
         self.direct.is_possible && self.applied_by_sole_founder().is_some()
     }
 
     /// Applies `batch` as the ops of an entry from `place` on, and answers its chunks. Returns false, and does nothing,
     /// if that would take long or need a cold string, or if the apply turn is taken.
-    pub(in crate::group) fn apply_directly(&self, place: EntryPlace, batch: &Batch) -> bool {
+    pub(crate) fn apply_directly(&self, place: EntryPlace, batch: &Batch) -> bool {
         let Ok(_turn) = self.apply_turn.try_acquire() else { return false };
         if extra_ops_of_batch(self, batch) > APPLIED_AT_ONCE
             || (self.keyspace.has_stubs() && !needed_stubs(&self.keyspace, batch).is_empty())
@@ -87,7 +87,7 @@ impl GroupState {
 
     /// The last entry that openraft knows to be applied. § A snapshot must not claim more, or openraft would purge
     /// entries that it has yet to hand over.
-    pub(in crate::group) fn last_handed_over(&self) -> Option<LogId> {
+    pub(crate) fn last_handed_over(&self) -> Option<LogId> {
         // Hold the lock, so that no entry is begun between the two reads.
         let ahead = self.direct.ahead.lock();
         ahead.front().map(|(first, _)| LogId::new(first.leader_id, first.index - 1)).or_else(|| self.applied_id())

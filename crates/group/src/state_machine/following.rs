@@ -10,19 +10,19 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kvorum_command::op::{DamagedBody, Op, OpReader};
+use kvorum_command::{OpCode, Outline};
+use kvorum_keyspace::{Applied, Position};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_topology::{FollowSource, STANDBY_LEVEL, STREAMS_LEVEL};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{FollowSource, STANDBY_LEVEL, STREAMS_LEVEL};
-use crate::command::op::{DamagedBody, Op, OpReader};
-use crate::command::{OpCode, Outline};
-use crate::group::proposal::Chunk;
-use crate::group::state_machine::cursors::{BatchResult, Cursors, StreamStep};
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::standby_ops;
-use crate::group::state_machine::tracks::{Mode, PairChange, PairState};
-use crate::keyspace::{Applied, Position};
-use crate::protocol::Reply;
-use crate::slot::{KeySlot, Spread};
+use crate::proposal::Chunk;
+use crate::state_machine::cursors::{BatchResult, Cursors, StreamStep};
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::standby_ops;
+use crate::state_machine::tracks::{Mode, PairChange, PairState};
 
 /// How the errors begin of a full Bloom filter, of a full counter in CMS.INCRBY, and of a bad increment in TOPK.INCRBY.
 /// Redis replicates even the writes that it has answered with them.
@@ -31,7 +31,7 @@ const REPLICATED_ERRORS: [&[u8]; 3] =
 
 /// A place in the source's stream, outside any transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ResumePoint {
+pub struct ResumePoint {
     pub replication_id: String,
     pub offset: u64,
     /// The selected database, which is kept because the source does not repeat its SELECT when it resumes.
@@ -39,7 +39,7 @@ pub(crate) struct ResumePoint {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum FollowOp {
+pub enum FollowOp {
     /// Begins to follow, or changes the source.
     Start(FollowSource),
     /// The ops ahead of this one load a part of a snapshot.
@@ -55,7 +55,7 @@ pub(crate) enum FollowOp {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct FollowState {
+pub struct FollowState {
     /// The number of FOLLOW ops so far.
     pub version: u64,
     /// The version after the latest `Start` or `End`.
@@ -77,7 +77,7 @@ pub(crate) struct FollowState {
 }
 
 impl FollowOp {
-    pub(in crate::group) fn level(&self) -> u16 {
+    pub(crate) fn level(&self) -> u16 {
         match self {
             Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
             Self::Stream(_) => STREAMS_LEVEL,
@@ -128,26 +128,24 @@ impl std::fmt::Debug for FollowState {
 }
 
 impl Chunk {
-    pub(in crate::group) fn stream_step(&self) -> Option<StreamStep> {
+    pub(crate) fn stream_step(&self) -> Option<StreamStep> {
         let op = postcard::from_bytes(Outline::all(self.op_bytes()).last()?.words().next()?).ok()?;
         if let FollowOp::Stream(step) = op { Some(step) } else { None }
     }
 
-    pub(in crate::group) fn push_follow(&mut self, op: &FollowOp) {
+    pub(crate) fn push_follow(&mut self, op: &FollowOp) {
         let body = postcard::to_stdvec(op).expect("numbers and texts encode");
         self.push_silent(OpCode::FOLLOW, KeySlot::of_key(b""), |writer| writer.bytes(&body));
     }
 }
 
-impl Reply {
-    /// The error in the reply to a replayed write, unless Redis had the same error. BF.MADD's error may follow some
-    /// integers.
-    pub(crate) fn replay_failure(&self) -> Option<String> {
-        let mut lines = self.buffer()[..].split(|byte| *byte == b'\n');
-        let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
-        let is_replicated = REPLICATED_ERRORS.iter().any(|start| error.starts_with(start));
-        (!is_replicated).then(|| String::from_utf8_lossy(error).into_owned())
-    }
+/// The error in the reply to a replayed write, unless Redis had the same error. BF.MADD's error may follow some
+/// integers.
+pub fn replay_failure(reply: &Reply) -> Option<String> {
+    let mut lines = reply.buffer()[..].split(|byte| *byte == b'\n');
+    let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
+    let is_replicated = REPLICATED_ERRORS.iter().any(|start| error.starts_with(start));
+    (!is_replicated).then(|| String::from_utf8_lossy(error).into_owned())
 }
 
 impl GroupState {
@@ -158,12 +156,14 @@ impl GroupState {
     }
 
     /// Whether the group has no keys, and follows nothing.
-    pub(crate) fn is_vacant(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_vacant(&self) -> bool {
         !self.is_following() && self.keyspace.counters().keys == 0
     }
 
     /// § A group with keys never begins to follow, because a copy would delete writes that it has acknowledged.
-    pub(crate) fn admits(&self, step: &StreamStep) -> bool {
+    #[doc(hidden)]
+    pub fn admits(&self, step: &StreamStep) -> bool {
         let may_begin = !matches!(step, StreamStep::Begin { .. }) || self.is_vacant();
         let following = self.following.lock();
         may_begin && following.source.is_none() && following.cursors.admits(step)
@@ -212,7 +212,7 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
 /// stopped the link. A replay that skips the op cannot tell whether it failed. It marks this entry as doubted until the
 /// link, which saw the result, has logged another entry.
 pub(super) fn check_write(state: &GroupState, op: &Op, applied: &Applied<()>, reply: &Reply) {
-    let failure = reply.replay_failure();
+    let failure = replay_failure(reply);
     if op.code.is_expiry() || (*applied == Applied::Done(()) && failure.is_none()) {
         return;
     }

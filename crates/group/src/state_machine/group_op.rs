@@ -4,15 +4,16 @@
 //! that hold the op already. Ownership is group-wide state, captured with the snapshot, and is replayed without
 //! skipping.
 
-use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
-use crate::command::{OpCode, Outline, WireError};
-use crate::group::proposal::Chunk;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::slots::SlotTable;
-use crate::group::state_machine::{following, move_op};
-use crate::keyspace::{Position, SlotState};
-use crate::protocol::Reply;
-use crate::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet};
+use kvorum_command::op::{DamagedBody, Op, OpReader, OpWriter};
+use kvorum_command::{OpCode, Outline, WireError};
+use kvorum_keyspace::{Position, SlotState};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet};
+
+use crate::proposal::Chunk;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::slots::SlotTable;
+use crate::state_machine::{following, move_op};
 
 /// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
 /// bitmap and one byte: 1 for all databases, 0 for the op's database. From feature level 5 its bitmap may have a bit
@@ -24,7 +25,7 @@ const BY_HASH: u8 = 2;
 
 impl Chunk {
     /// Adds the op that gives a new group its `slots`. The group's first leader proposes it, and a repeat does nothing.
-    pub(in crate::group) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
         let bitmap = bitmap_of(slots);
         self.push_silent(OpCode::FOUND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.bytes(&bitmap));
     }
@@ -55,7 +56,7 @@ impl Chunk {
 }
 
 /// The body of a FLUSH_SLOTS for one shard of a Redis Cluster, which may end inside a slot.
-pub(crate) fn plan_flush_of(key_slots: &KeySlotRanges, has_all_databases: bool, writer: &mut OpWriter<'_>) {
+pub fn plan_flush_of(key_slots: &KeySlotRanges, has_all_databases: bool, writer: &mut OpWriter<'_>) {
     plan_flush_with(key_slots, u8::from(has_all_databases) | BY_HASH, writer);
 }
 
@@ -68,7 +69,7 @@ pub(super) fn plan_flush_with(key_slots: &KeySlotRanges, flags: u8, writer: &mut
 
 /// The slots that a client's flush has emptied in a group with this table, and its database unless it has all. `None`
 /// for any other op. § This must agree with [`apply`].
-pub(crate) fn flushed_slots(op: Outline<'_>, table: &SlotTable) -> Option<(SlotSet, Option<u8>)> {
+pub fn flushed_slots(op: Outline<'_>, table: &SlotTable) -> Option<(SlotSet, Option<u8>)> {
     let owned: SlotSet = Slot::all().filter(|slot| table.owns(*slot)).collect();
     let (slots, counts, has_all) = match op.header.code {
         code @ (OpCode::FLUSH | OpCode::FLUSH_ALL) => (owned, table.unsettled_count() == 0, code == OpCode::FLUSH_ALL),

@@ -5,29 +5,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kvorum_keyspace::{Change, Keyspace};
+use kvorum_protocol::slot::Slot;
+use kvorum_raft::batch::Origin;
+use kvorum_raft::log::ReplicaMarks;
+use kvorum_raft::snapshot::SnapshotThreshold;
+use kvorum_raft::{LeaderId, LeaseCell, LogId, Progress, StoredMembership};
+use kvorum_runtime::clock::{Boottime, GroupClock, LastStamp, STAMP_LEAD_MS_MAX, Timestamp};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::GroupMetrics;
+use kvorum_topology::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, GroupClock, LastStamp, STAMP_LEAD_MS_MAX, Timestamp};
-use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
-use crate::collections::SortedMap;
-use crate::group::indexing::Footprint;
-use crate::group::outcomes::{Fences, OutcomeTable};
-use crate::group::proposal::{Pending, Waiters, Watches};
-use crate::group::state_machine::direct::DirectPath;
-use crate::group::state_machine::following::FollowState;
-use crate::group::state_machine::observer::Reporter;
-use crate::group::state_machine::refill::Refilled;
-use crate::group::state_machine::room::ApplyRoom;
-use crate::group::state_machine::slots::SlotTable;
-use crate::keyspace::{Change, Keyspace};
-use crate::metrics::GroupMetrics;
-use crate::raft::batch::Origin;
-use crate::raft::log::ReplicaMarks;
-use crate::raft::snapshot::SnapshotThreshold;
-use crate::raft::{LeaderId, LeaseCell, LogId, Progress, StoredMembership};
-use crate::slot::Slot;
+use crate::indexing::Footprint;
+use crate::outcomes::{Fences, OutcomeTable};
+use crate::proposal::{Pending, Waiters, Watches};
+use crate::state_machine::direct::DirectPath;
+use crate::state_machine::following::FollowState;
+use crate::state_machine::observer::Reporter;
+use crate::state_machine::refill::Refilled;
+use crate::state_machine::room::ApplyRoom;
+use crate::state_machine::slots::SlotTable;
 
 pub struct GroupState {
     pub id: GroupId,
@@ -71,7 +71,7 @@ pub struct GroupState {
     pub level: Arc<AtomicU16>,
     applied: Mutex<Applied>,
     pub(crate) direct: DirectPath,
-    pub(in crate::group) refilled: Refilled,
+    pub(crate) refilled: Refilled,
     slots: Mutex<SlotTable>,
     /// The number of slots that wait for a move's outcome.
     unsettled: AtomicUsize,
@@ -91,12 +91,13 @@ pub struct GroupState {
     pub changes: watch::Sender<u64>,
     /// The group's `DiskSpace`, as a number.
     space: AtomicU8,
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub witnessed: Mutex<Vec<Witnessed>>,
 }
 
 /// An entry as this replica applied it, for the simulation's invariants.
-#[cfg(test)]
+#[cfg(debug_assertions)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Witnessed {
     pub log_id: LogId,
@@ -129,7 +130,13 @@ impl std::fmt::Debug for GroupState {
 
 impl GroupState {
     /// `found_last` is the log's last entry, found at start.
-    pub fn new(id: GroupId, replica: ReplicaId, nonce: u64, keyspace: Keyspace, found_last: Option<LogId>) -> Self {
+    pub(crate) fn new(
+        id: GroupId,
+        replica: ReplicaId,
+        nonce: u64,
+        keyspace: Keyspace,
+        found_last: Option<LogId>,
+    ) -> Self {
         Self {
             id,
             replica,
@@ -174,23 +181,23 @@ impl GroupState {
             link: Mutex::default(),
             changes: watch::Sender::new(0),
             space: AtomicU8::new(DiskSpace::Enough as u8),
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             witnessed: Mutex::default(),
         }
     }
 
     /// Breaks the watches that `changes` affect. The changes come from an op that this replica proposed as the leader.
-    pub fn publish_changes(&self, changes: &[Change]) {
+    pub(crate) fn publish_changes(&self, changes: &[Change]) {
         self.watches.note(changes);
     }
 
     /// The feature level that entries are written with now.
-    pub fn present_level(&self) -> u16 {
+    pub(crate) fn present_level(&self) -> u16 {
         self.level.load(Ordering::Relaxed)
     }
 
     /// An entry or a snapshot of this level proves that the cluster has reached it.
-    pub fn note_level(&self, level: u16) {
+    pub(crate) fn note_level(&self, level: u16) {
         if level > self.level.load(Ordering::Relaxed) {
             self.level.fetch_max(level, Ordering::Relaxed);
         }
@@ -202,11 +209,11 @@ impl GroupState {
     }
 
     /// The last stamp applied.
-    pub fn stamp(&self) -> Timestamp {
+    pub(crate) fn stamp(&self) -> Timestamp {
         Timestamp(self.stamp.load(Ordering::Acquire))
     }
 
-    pub fn last_stamp(&self) -> LastStamp {
+    pub(crate) fn last_stamp(&self) -> LastStamp {
         let seen = self.stamp_seen.load(Ordering::Acquire);
         LastStamp { stamp: self.stamp(), seen: (seen != 0).then_some(Boottime(seen)) }
     }
@@ -219,7 +226,7 @@ impl GroupState {
     /// a restart of the whole group, keys would then outlive their expiry by the downtime. An entry that the
     /// replica had missed can be as old, which only the wall clock shows. If that clock is wrong instead, the age stays
     /// unknown, and as a new leader the replica asks the other voters for the time.
-    pub fn advance_stamp(&self, index: u64, stamp: Timestamp) -> Timestamp {
+    pub(crate) fn advance_stamp(&self, index: u64, stamp: Timestamp) -> Timestamp {
         let last = self.stamp.fetch_max(stamp.0, Ordering::AcqRel);
         let stamp = last.max(stamp.0);
         let known_last = self.found_last.map_or(0, |found| found.index).max(self.restored_last.load(Ordering::Relaxed));
@@ -231,7 +238,7 @@ impl GroupState {
     }
 
     /// To be called before an entry that came with a snapshot is applied.
-    pub fn note_restored(&self, index: u64) {
+    pub(crate) fn note_restored(&self, index: u64) {
         self.restored_last.store(index, Ordering::Relaxed);
     }
 
@@ -249,7 +256,7 @@ impl GroupState {
 
     /// Sets the stamp from a snapshot. § The snapshot may have been on disk for days, so the stamp's age is unknown
     /// unless an earlier stamp was seen promptly.
-    pub fn restore_stamp(&self, stamp: Timestamp) {
+    pub(crate) fn restore_stamp(&self, stamp: Timestamp) {
         let last = self.stamp.swap(stamp.0, Ordering::AcqRel);
         if self.stamp_seen.load(Ordering::Acquire) != 0 {
             self.see_stamp(stamp.0.saturating_sub(last));
@@ -258,6 +265,7 @@ impl GroupState {
 
     /// Whether the entries that the log held at process start are applied, or were replaced by a newer leader. The
     /// keyspace is then at least as recent as that log.
+    #[doc(hidden)]
     pub fn has_replayed(&self) -> bool {
         self.applied_id() >= self.found_last
     }
@@ -267,22 +275,23 @@ impl GroupState {
         self.progress.is_short_of_memory() || self.limit_to_receive().is_some()
     }
 
-    pub fn is_short_of_space(&self) -> bool {
+    pub(crate) fn is_short_of_space(&self) -> bool {
         self.space.load(Ordering::Acquire) != DiskSpace::Enough as u8
     }
 
-    pub fn has_no_space(&self) -> bool {
+    pub(crate) fn has_no_space(&self) -> bool {
         self.space.load(Ordering::Acquire) == DiskSpace::Ended as u8
     }
 
-    pub fn take_note_of_space(&self, space: DiskSpace) {
+    pub(crate) fn take_note_of_space(&self, space: DiskSpace) {
         self.space.store(space as u8, Ordering::Release);
     }
 
-    pub fn applied(&self) -> Applied {
+    pub(crate) fn applied(&self) -> Applied {
         self.applied.lock().clone()
     }
 
+    #[doc(hidden)]
     pub fn applied_id(&self) -> Option<LogId> {
         self.applied.lock().log_id
     }
@@ -297,34 +306,37 @@ impl GroupState {
     }
 
     /// Records a whole entry that has just been applied, for the simulation's invariants.
-    #[cfg(test)]
-    pub fn witness(&self, log_id: LogId, batch: Option<&crate::raft::Batch>) {
-        let crc32 = batch.map_or(0, |batch| crc32fast::hash(&batch.0));
-        self.witnessed.lock().push(Witnessed { log_id, crc32, stamp: self.stamp() });
+    #[cfg(debug_assertions)]
+    pub(crate) fn witness(&self, log_id: LogId, batch: Option<&kvorum_raft::Batch>) {
+        if kvorum_runtime::clock::simulated::clocks().is_some() {
+            let crc32 = batch.map_or(0, |batch| crc32fast::hash(&batch.0));
+            self.witnessed.lock().push(Witnessed { log_id, crc32, stamp: self.stamp() });
+        }
     }
 
+    #[doc(hidden)]
     pub fn is_founded(&self) -> bool {
         self.applied.lock().founded
     }
 
-    pub fn update_applied(&self, update: impl FnOnce(&mut Applied)) {
+    pub(crate) fn update_applied(&self, update: impl FnOnce(&mut Applied)) {
         let mut applied = self.applied.lock();
         update(&mut applied);
         self.progress.set_applied(applied.log_id);
     }
 
-    pub fn read_slots<R>(&self, read: impl FnOnce(&SlotTable) -> R) -> R {
+    pub(crate) fn read_slots<R>(&self, read: impl FnOnce(&SlotTable) -> R) -> R {
         read(&self.slots.lock())
     }
 
     /// Changes the slot table. Call `note_slots` after the keyspace has been changed to match, or before that if a slot
     /// stops being served.
-    pub fn update_slots<R>(&self, update: impl FnOnce(&mut SlotTable) -> R) -> R {
+    pub(crate) fn update_slots<R>(&self, update: impl FnOnce(&mut SlotTable) -> R) -> R {
         update(&mut self.slots.lock())
     }
 
     /// Announces a change of the served slots to waiting requests, and to commands that read many slots at once.
-    pub fn note_slots(&self) {
+    pub(crate) fn note_slots(&self) {
         let unsettled = self.slots.lock().unsettled_count();
         self.unsettled.store(unsettled, Ordering::Release);
         self.slot_changes.fetch_add(1, Ordering::AcqRel);
@@ -332,7 +344,7 @@ impl GroupState {
     }
 
     /// See `Group::slot_version`.
-    pub fn slot_version(&self) -> Option<u64> {
+    pub(crate) fn slot_version(&self) -> Option<u64> {
         let version = self.slot_changes.load(Ordering::Acquire);
         (self.unsettled.load(Ordering::Acquire) == 0).then_some(version)
     }
@@ -340,7 +352,7 @@ impl GroupState {
     /// § Ends a sole voter's endless lease when an entry that names other voters is applied. That is early enough:
     /// the change that lets them elect a leader by themselves is proposed only after this joint entry is applied here
     /// (`raft/membership.rs`).
-    pub fn apply_membership(&self, membership: StoredMembership) {
+    pub(crate) fn apply_membership(&self, membership: StoredMembership) {
         let mut applied = self.applied.lock();
         applied.membership = membership;
         if !applied.sole_voter_is(self.replica) {
@@ -350,7 +362,7 @@ impl GroupState {
 
     /// Gives a sole voter its endless lease, or returns false if this replica is not the sole voter. It takes the same
     /// lock as `apply_membership`, so that neither undoes the other.
-    pub fn extend_endless_lease(&self, leader: LeaderId) -> bool {
+    pub(crate) fn extend_endless_lease(&self, leader: LeaderId) -> bool {
         let applied = self.applied.lock();
         let sole = applied.sole_voter_is(self.replica);
         if sole {
@@ -386,10 +398,11 @@ impl Moved {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::HashSecret;
+    use kvorum_raft::stored_membership as membership;
+    use kvorum_runtime::clock::simulated;
+
     use super::*;
-    use crate::clock::simulated;
-    use crate::keyspace::HashSecret;
-    use crate::raft::stored_membership as membership;
 
     #[test]
     fn an_endless_lease_ends_as_the_joint_membership_is_applied() {

@@ -9,16 +9,16 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::snapshot::Head;
-use crate::keyspace::{BucketExport, ReadAhead};
-use crate::ledger::TransferGrant;
-use crate::raft::log::GroupLog;
-use crate::raft::snapshot::{
+use kvorum_keyspace::{BucketExport, ReadAhead};
+use kvorum_raft::log::GroupLog;
+use kvorum_raft::snapshot::{
     EntriesBehind, GroupSnapshot, InMemory, LiveOutput, SnapshotFile, put_block, put_end, put_magic,
 };
-use crate::raft::{SnapshotMeta, blocking};
+use kvorum_raft::{SnapshotMeta, blocking};
+use kvorum_runtime::ledger::TransferGrant;
+
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::snapshot::Head;
 
 /// Encoding pauses at this size until the receiver has taken the piece.
 const PIECE_BYTES: usize = 256 << 10;

@@ -5,19 +5,19 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::Stream;
+use kvorum_raft::log::{Committed, GroupLog, ReplicaMarks};
+use kvorum_raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
+use kvorum_raft::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, failpoints};
+use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
-use crate::group::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
-use crate::group::state_machine::catch_up::GrowthGate;
-use crate::group::state_machine::group_state::{Applied, GroupState};
-use crate::group::state_machine::live_snapshot;
-use crate::group::state_machine::room::Thread;
-use crate::group::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
-use crate::planted::{self, Bug};
-use crate::raft::log::{Committed, GroupLog, ReplicaMarks};
-use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
-use crate::raft::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, failpoints};
+use crate::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
+use crate::state_machine::catch_up::GrowthGate;
+use crate::state_machine::group_state::{Applied, GroupState};
+use crate::state_machine::live_snapshot;
+use crate::state_machine::room::Thread;
+use crate::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 
 /// An entry with much extra work is *wide* from this size on, at which it can name about 50,000 keys.
 const WIDE_BYTES_MIN: usize = 512 << 10;
@@ -125,7 +125,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
                 failpoints::before("joint", self.state.id.0).await;
             }
             failpoints::before("apply", self.state.id.0).await;
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             if let ms @ 1.. = self.state.progress.delay_ms.load(std::sync::atomic::Ordering::Relaxed) {
                 tokio::time::sleep(std::time::Duration::from_millis(ms)).await;
             }

@@ -32,7 +32,7 @@ mod machine;
 mod move_op;
 mod need;
 mod observer;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod probe;
 mod refill;
 mod room;
@@ -46,15 +46,16 @@ mod tracks;
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
 pub use catch_up::{CatchUp, GrowthGate};
-pub(crate) use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
-pub(crate) use following::{FollowOp, FollowState, ResumePoint};
-pub(crate) use group_op::{flushed_slots, plan_flush_of};
-#[cfg(test)]
+pub use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
+pub(crate) use following::FollowState;
+pub use following::{FollowOp, ResumePoint, replay_failure};
+pub use group_op::{flushed_slots, plan_flush_of};
+#[cfg(debug_assertions)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
 pub use machine::{GroupMachine, GroupRaft};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use probe::set_probe;
 pub use refill::MemoryReplica;
 pub(crate) use room::{ApplyRoom, WaitsEnd};
@@ -62,6 +63,6 @@ pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
 pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 #[cfg(fuzzing)]
 pub(super) use snapshot::{empty_head, load};
-pub(crate) use standby_ops::{PairDuties, StandbyOps};
-pub(crate) use sweep::{Sweep, SweepSettings};
-pub(crate) use tracks::{CopyHead, LogPlace, Mode, PairChange, PairState, Track};
+pub use standby_ops::{PairDuties, StandbyOps};
+pub use sweep::{Sweep, SweepSettings};
+pub use tracks::{CopyHead, LogPlace, Mode, PairChange, PairState, Track};

@@ -4,17 +4,18 @@
 //! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`],
 //! and the page.
 
-use crate::command::OpCode;
-use crate::command::op::{DamagedBody, Op, OpReader};
-use crate::group::proposal::Chunk;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::slots::{Effect, Held, MoveOp, Outcome};
-use crate::keyspace::{Position, SlotState};
-use crate::planted::{self, Bug};
-use crate::slot::Slot;
+use kvorum_command::OpCode;
+use kvorum_command::op::{DamagedBody, Op, OpReader};
+use kvorum_keyspace::{Position, SlotState};
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::proposal::Chunk;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::slots::{Effect, Held, MoveOp, Outcome};
 
 impl Chunk {
-    pub(in crate::group) fn push_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) {
+    pub(crate) fn push_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) {
         let step = postcard::to_stdvec(op).expect("numbers encode");
         self.push_silent(OpCode::MOVE, slot.key_slot_bounds().0, |writer| {
             writer.bytes(&step);

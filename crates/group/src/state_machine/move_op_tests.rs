@@ -4,19 +4,19 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::op;
+use kvorum_keyspace::{Delta, HashSecret, Keyspace, Value};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::random::simulated::Chance;
+use kvorum_topology::{GroupId, MoveId, ReplicaId};
 use tokio::time::Instant;
 
 use super::*;
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MoveId, ReplicaId};
-use crate::command::op;
-use crate::group::state_machine::group_op;
-use crate::group::state_machine::group_state::Moved;
-use crate::group::state_machine::slots::{Attempt, SlotTable, checksum_of};
-use crate::keyspace::{Delta, HashSecret, Keyspace, Value};
-use crate::protocol::{Protocol, Reply};
-use crate::random::simulated::Chance;
-use crate::slot::KeySlot;
+use crate::state_machine::group_op;
+use crate::state_machine::group_state::Moved;
+use crate::state_machine::slots::{Attempt, SlotTable, checksum_of};
 
 fn key_slot() -> KeySlot {
     KeySlot::of_key(b"{t}")

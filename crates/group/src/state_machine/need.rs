@@ -1,11 +1,11 @@
 //! How much memory a committed entry needs on a replica that did not propose it. `room.rs` waits for that much.
 
-use crate::command::op::{self, EntryFacts, KEY_BYTES_MAX};
-use crate::command::{Forecast, OpCode, Outline, Peak, Precision, table};
-use crate::keyspace::{Bucket, Keyspace, NotOwned, Position, Scratch};
-use crate::protocol::Reply;
-use crate::raft::{Batch, batch};
-use crate::slot::KeySlot;
+use kvorum_command::op::{self, EntryFacts, KEY_BYTES_MAX};
+use kvorum_command::{Forecast, OpCode, Outline, Peak, Precision, table};
+use kvorum_keyspace::{Bucket, Keyspace, NotOwned, Position, Scratch};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::{Batch, batch};
 
 /// The most memory that a byte of a quick op or of a snapshot turns into.
 const BYTES_PER_BYTE_MAX: u64 = 16;
@@ -104,13 +104,14 @@ fn load(scratch: &mut Scratch, source: &Keyspace, op: Outline<'_>) -> Result<(),
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::Target;
+    use kvorum_keyspace::{HashSecret, SlotState, Value};
+    use kvorum_protocol::{OwnedArgs, Protocol};
+    use kvorum_raft::batch::{BatchHeader, BatchKind, Origin};
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::command::Target;
-    use crate::group::proposal::Chunk;
-    use crate::keyspace::{HashSecret, SlotState, Value};
-    use crate::protocol::{OwnedArgs, Protocol};
-    use crate::raft::batch::{BatchHeader, BatchKind, Origin};
+    use crate::proposal::Chunk;
 
     #[test]
     fn each_op_of_an_entry_is_sized_behind_the_ops_ahead_of_it() {
@@ -120,7 +121,7 @@ mod tests {
             bucket.insert(b"k", Value::Slice(&vec![1; 8 << 20]), None);
         });
         let need = |index, lines: &[&str]| {
-            let level = crate::raft::known_level();
+            let level = kvorum_raft::known_level();
             let mut chunk = Chunk::at_level(Protocol::Resp2, level);
             for line in lines {
                 let args = OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>());

@@ -6,11 +6,11 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use kvorum_keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
+use kvorum_protocol::slot::KeySlot;
 use parking_lot::Mutex;
 
-use crate::group::proposal::Cue;
-use crate::keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
-use crate::slot::KeySlot;
+use crate::proposal::Cue;
 
 /// A report is sent early once it has this many observations.
 const OBSERVATIONS_MAX: usize = 4096;

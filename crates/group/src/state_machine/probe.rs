@@ -2,8 +2,8 @@
 
 use std::cell::RefCell;
 
-use crate::clock::Timestamp;
-use crate::keyspace::{Keyspace, Time};
+use kvorum_keyspace::{Keyspace, Time};
+use kvorum_runtime::clock::Timestamp;
 
 type Probe = Box<dyn FnMut(&Keyspace, Time)>;
 

@@ -11,19 +11,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use kvorum_raft::log::{GroupLog, entries_of};
+use kvorum_raft::snapshot::{Arriving, LiveOutput, LiveReplica};
+use kvorum_raft::{LogId, SnapshotMeta, blocking, failpoints, pause};
+use kvorum_runtime::ledger::STALL_POLL;
+use kvorum_runtime::platform;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::group::state_machine::apply::apply_entry;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::live_snapshot;
-use crate::group::state_machine::room::Thread;
-use crate::group::state_machine::snapshot::{Head, drop_keys};
-use crate::ledger::STALL_POLL;
-use crate::platform;
-use crate::raft::log::{GroupLog, entries_of};
-use crate::raft::snapshot::{Arriving, LiveOutput, LiveReplica};
-use crate::raft::{LogId, SnapshotMeta, blocking, failpoints, pause};
+use crate::state_machine::apply::apply_entry;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::live_snapshot;
+use crate::state_machine::room::Thread;
+use crate::state_machine::snapshot::{Head, drop_keys};
 
 /// The worker runs its other tasks after loading this many bytes.
 const LOADED_BYTES_AT_ONCE: usize = 64 << 10;

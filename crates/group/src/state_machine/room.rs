@@ -16,22 +16,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kvorum_keyspace::Picked;
+use kvorum_raft::log::{GroupLog, READ_BYTES_MAX};
+use kvorum_raft::{Batch, Entry, LogId, blocking, pause, rest};
+use kvorum_runtime::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::platform;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::group::state_machine::catch_up::{CatchUp, Course};
-use crate::group::state_machine::cold_keys::needed_stubs;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
-use crate::group::state_machine::stall::{LoadedFile, STALL_MIN};
-use crate::group::state_machine::sweep::Sweep;
-use crate::keyspace::Picked;
-use crate::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
-use crate::planted::{self, Bug};
-use crate::platform;
-use crate::raft::log::{GroupLog, READ_BYTES_MAX};
-use crate::raft::{Batch, Entry, LogId, blocking, pause, rest};
+use crate::state_machine::catch_up::{CatchUp, Course};
+use crate::state_machine::cold_keys::needed_stubs;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
+use crate::state_machine::stall::{LoadedFile, STALL_MIN};
+use crate::state_machine::sweep::Sweep;
 
 /// A wait counts as lasting after this time.
 const LASTING_MIN: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ type Size = Arc<dyn Fn() -> u64 + Send + Sync>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Thread {
     Worker,
-    /// Runs [`crate::raft::blocking_on_new_thread`].
+    /// Runs [`kvorum_raft::blocking_on_new_thread`].
     Loader,
 }
 

@@ -42,12 +42,11 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_protocol::slot::Slot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::MoveId;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
-use crate::cluster::MoveId;
-use crate::planted::{self, Bug};
-use crate::slot::Slot;
 
 /// The state of a slot in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,39 +160,40 @@ pub fn checksum_of(before: u32, page: &[u8]) -> u32 {
 impl SlotTable {
     /// Gives a new group its slots, except those that a move has already brought or taken. Returns the slots that were
     /// given.
-    pub fn found(&mut self, slots: impl Iterator<Item = Slot>) -> Vec<Slot> {
+    pub(crate) fn found(&mut self, slots: impl Iterator<Item = Slot>) -> Vec<Slot> {
         let given: Vec<Slot> =
             slots.filter(|slot| self.held(*slot).is_none() && !self.ended.contains_key(slot)).collect();
         self.held.extend(given.iter().map(|slot| (*slot, Held::Owned)));
         given
     }
 
-    pub fn held(&self, slot: Slot) -> Option<Held> {
+    pub(crate) fn held(&self, slot: Slot) -> Option<Held> {
         self.held.get(&slot).copied()
     }
 
+    #[doc(hidden)]
     pub fn owns(&self, slot: Slot) -> bool {
         self.held(slot) == Some(Held::Owned)
     }
 
     /// The slot's last move that ended here, or zero if there is none.
-    pub fn ended(&self, slot: Slot) -> MoveId {
+    pub(crate) fn ended(&self, slot: Slot) -> MoveId {
         self.ended.get(&slot).copied().unwrap_or_default()
     }
 
-    pub fn slots(&self) -> impl Iterator<Item = (Slot, Held)> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = (Slot, Held)> {
         self.held.iter().map(|(slot, held)| (*slot, *held))
     }
 
-    pub fn departures(&self) -> u64 {
+    pub(crate) fn departures(&self) -> u64 {
         self.departures
     }
 
-    pub fn unsettled_count(&self) -> usize {
+    pub(crate) fn unsettled_count(&self) -> usize {
         self.slots().filter(|(_, held)| held.is_unsettled()).count()
     }
 
-    pub fn apply(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) -> Effect {
+    pub(crate) fn apply(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) -> Effect {
         match *op {
             MoveOp::Freeze { id } => self.freeze(slot, id),
             MoveOp::Begin { id, attempt, stamp: _ } => self.begin(slot, id, attempt),

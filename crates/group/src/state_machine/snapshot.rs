@@ -13,32 +13,32 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use openraft::storage::RaftSnapshotBuilder;
-use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
-use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use crate::group::state_machine::apply::{apply_entry, extra_ops_max};
-use crate::group::state_machine::catch_up::{Load, STEP_BYTES};
-use crate::group::state_machine::following::FollowState;
-use crate::group::state_machine::group_state::{Applied, GroupState};
-use crate::group::state_machine::room::Thread;
-use crate::group::state_machine::slots::SlotTable;
-use crate::group::state_machine::stall::LoadedFile;
-use crate::keyspace::{Bucket, ReadAhead, SlotState};
-use crate::ledger::{Grant, Part, TransferGrant};
-use crate::planted::{self, Bug};
-use crate::platform;
-use crate::raft::log::{Disk, GroupLog, entries_of};
-use crate::raft::snapshot::{
+use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use kvorum_keyspace::{Bucket, ReadAhead, SlotState};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_raft::log::{Disk, GroupLog, entries_of};
+use kvorum_raft::snapshot::{
     BLOCK_BYTES_MAX, GroupSnapshot, PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotTurns,
     SnapshotWriter, wait_for_more,
 };
-use crate::raft::{
+use kvorum_raft::{
     Entry, JOIN_OR_SALVAGE, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, blocking_interleaved,
     blocking_on_new_thread, interleave, is_full, pause, rest, run_unpaused,
 };
-use crate::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Grant, Part, TransferGrant};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::platform;
+use openraft::storage::RaftSnapshotBuilder;
+use serde::{Deserialize, Serialize};
+
+use crate::state_machine::apply::{apply_entry, extra_ops_max};
+use crate::state_machine::catch_up::{Load, STEP_BYTES};
+use crate::state_machine::following::FollowState;
+use crate::state_machine::group_state::{Applied, GroupState};
+use crate::state_machine::room::Thread;
+use crate::state_machine::slots::SlotTable;
+use crate::state_machine::stall::LoadedFile;
 
 /// Writing a snapshot is throttled to a quarter of a core. A group's replicas may write theirs at the same time, which
 /// would delay clients on nodes that share cores or have only one. § There is no throttling while the log is full,
@@ -360,7 +360,7 @@ fn next_entries(reader: &mut SnapshotReader, last: &mut Option<u64>) -> io::Resu
 
 /// Imports a snapshot's buckets, and reads its entries without applying them.
 #[cfg(fuzzing)]
-pub(in crate::group) fn load(disk: &dyn Disk, path: &Path, keyspace: &crate::keyspace::Keyspace) -> io::Result<()> {
+pub(crate) fn load(disk: &dyn Disk, path: &Path, keyspace: &kvorum_keyspace::Keyspace) -> io::Result<()> {
     let (mut reader, mut block) = (SnapshotReader::open(disk, path)?, Vec::new());
     let mut last = Head::read(&mut reader)?.last_log_id.map(|last| last.index);
     while reader.next(&mut block)? {
@@ -373,7 +373,7 @@ pub(in crate::group) fn load(disk: &dyn Disk, path: &Path, keyspace: &crate::key
 }
 
 #[cfg(fuzzing)]
-pub(in crate::group) fn empty_head() -> Vec<u8> {
+pub(crate) fn empty_head() -> Vec<u8> {
     let (last_log_id, membership, slots) = (None, StoredMembership::default(), SlotTable::default());
     let head =
         Head { last_log_id, membership, stamp: Timestamp(0), founded: true, slots, following: FollowState::default() };

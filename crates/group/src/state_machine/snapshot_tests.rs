@@ -1,21 +1,21 @@
 //! Building, sending, installing and loading, also where the disk fails on the way.
 
 use bytes::BytesMut;
+use kvorum_keyspace::{HashSecret, Keyspace, Position, Value};
+use kvorum_protocol::Protocol;
+use kvorum_raft::batch::{self, BatchHeader, BatchKind, Origin};
+use kvorum_raft::log::{Fault, Fsync, LogOptions, MemoryDisk, NodeLog, RealDisk, SimulatedLog};
+use kvorum_raft::snapshot::verify;
+use kvorum_raft::{Batch, LeaderId};
+use kvorum_runtime::random::simulated::Chance;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 
 use super::*;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::group::proposal::Chunk;
-use crate::group::state_machine::machine::GroupMachine;
-use crate::keyspace::{self, HashSecret, Keyspace, Position, Value};
-use crate::protocol::Protocol;
-use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
-use crate::raft::log::{Fault, Fsync, LogOptions, MemoryDisk, NodeLog, RealDisk, SimulatedLog};
-use crate::raft::snapshot::verify;
-use crate::raft::{Batch, LeaderId};
-use crate::random::simulated::Chance;
+use crate::proposal::Chunk;
+use crate::state_machine::machine::GroupMachine;
 
 struct Replica {
     directory: tempfile::TempDir,
@@ -58,7 +58,7 @@ impl Replica {
                 state.keyspace.apply(KeySlot::of_key(key.as_bytes()), Position { index, op: number }, |bucket| {
                     bucket.insert(key.as_bytes(), Value::Slice(&[7; 100]), None);
                 });
-            assert!(matches!(applied, keyspace::Applied::Done(())));
+            assert!(matches!(applied, kvorum_keyspace::Applied::Done(())));
         }
         state.update_applied(|applied| applied.log_id = Some(log_id(index)));
         Self { directory, _node_log: node_log, log, state, store }
@@ -246,7 +246,7 @@ async fn a_snapshot_takes_no_rests_while_the_log_is_full() {
     let applied = replica.state.keyspace.apply(key_slot, Position { index: 51, op: 0 }, |_| {
         std::thread::sleep(Duration::from_secs(1));
     });
-    assert!(matches!(applied, keyspace::Applied::Done(())));
+    assert!(matches!(applied, kvorum_keyspace::Applied::Done(())));
     building.await;
     let took = began.elapsed();
     assert!(took < Duration::from_secs(1) * REST_FACTOR, "{took:?}");
@@ -294,7 +294,7 @@ async fn buckets_stay_absent_until_the_whole_snapshot_is_in_place() {
     let mut reader = SnapshotReader::open(&RealDisk, &snapshot.snapshot.path).expect("opens");
     let head = load_buckets(&mut reader, &target.state, || async {}).await.expect("loads");
     for key_slot in KeySlot::all() {
-        let state = target.state.keyspace.read(key_slot, crate::keyspace::Bucket::state);
+        let state = target.state.keyspace.read(key_slot, kvorum_keyspace::Bucket::state);
         assert_eq!(state, SlotState::Absent, "{key_slot}");
     }
     head.restore(&target.state);

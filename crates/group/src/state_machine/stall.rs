@@ -12,13 +12,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::OfferedSnapshot;
+use kvorum_raft::log::GroupLog;
+use kvorum_raft::snapshot::{PublishError, SnapshotFiles};
 use openraft::storage::RaftLogStorage;
 
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::snapshot::drop_keys;
-use crate::raft::OfferedSnapshot;
-use crate::raft::log::GroupLog;
-use crate::raft::snapshot::{PublishError, SnapshotFiles};
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::snapshot::drop_keys;
 
 /// A shorter wait is not worth a transfer.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(3);
@@ -48,14 +48,14 @@ impl GroupState {
     ///
     /// § The snapshot must come from a current leader and lie beyond the whole log. Then nothing is to be truncated,
     /// and storing it leaves the same files as an ordinary install that a crash has cut short.
-    pub(in crate::group) fn give_way_to(&self, offer: &OfferedSnapshot, log: &GroupLog) -> bool {
+    pub(crate) fn give_way_to(&self, offer: &OfferedSnapshot, log: &GroupLog) -> bool {
         let last_index = log.last_log_id().map(|last| last.index).max(log.snapshot_index());
         let beyond = offer.meta.last_log_id.filter(|id| Some(*id) > log.last_log_id() && Some(id.index) > last_index);
         beyond.filter(|_| Some(offer.vote) >= log.vote()).map(|last| self.refilled.expect_install(last)).is_some()
     }
 
     /// Empties the replica, whose load has given way, and makes `offer` its newest snapshot.
-    pub(in crate::group) async fn store_offer(
+    pub(crate) async fn store_offer(
         self: &Arc<Self>,
         offer: OfferedSnapshot,
         files: &SnapshotFiles,

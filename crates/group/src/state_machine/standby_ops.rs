@@ -15,15 +15,15 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
+use kvorum_command::op::{self, DamagedBody, EntryFacts, Op, OpCode, OpReader, OpWriter};
+use kvorum_keyspace::{Position, SlotState};
+use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::Topology;
 
-use crate::clock::Timestamp;
-use crate::cluster::Topology;
-use crate::command::op::{self, DamagedBody, EntryFacts, Op, OpCode, OpReader, OpWriter};
-use crate::group::state_machine::group_op::plan_flush_with;
-use crate::group::state_machine::group_state::GroupState;
-use crate::group::state_machine::tracks::{LogPlace, PairChange, Track};
-use crate::keyspace::{Position, SlotState};
-use crate::slot::{KeySlot, Slot, SlotSet};
+use crate::state_machine::group_op::plan_flush_with;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::tracks::{LogPlace, PairChange, Track};
 
 /// What the node's topology demands of its replicas. § A new or reset group obeys it before it has logged its role.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub struct PairDuties {
 
 /// The ops of one entry of a standby.
 #[derive(Debug, Default)]
-pub(crate) struct StandbyOps {
+pub struct StandbyOps {
     pub bytes: BytesMut,
     pub has_transaction: bool,
     /// The facts and the number that the next op would get.
@@ -45,11 +45,11 @@ pub(crate) struct StandbyOps {
 }
 
 impl PairDuties {
-    pub(crate) fn new(log_bytes: u64) -> Self {
+    pub fn new(log_bytes: u64) -> Self {
         Self { log_bytes, ..Self::default() }
     }
 
-    pub(crate) fn follow(&self, topology: &Topology) {
+    pub fn follow(&self, topology: &Topology) {
         self.has_standby.store(topology.pairing().has_standby, Relaxed);
         self.is_read_only.store(topology.is_read_only(), Relaxed);
         self.is_standby.store(topology.is_read_only() && topology.pairing().source().is_some(), Relaxed);

@@ -11,20 +11,20 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
+use kvorum_keyspace::spill::{Directory, SpillDisk};
+use kvorum_keyspace::{ColdSize, SPILLED_BYTES_MIN};
+use kvorum_runtime::ledger::{Balance, Ledger, Spilled, signed};
+use kvorum_runtime::task;
 use parking_lot::Mutex;
 
 use self::sweeper::Sweeper;
-use crate::group::state_machine::group_state::GroupState;
-use crate::keyspace::{ColdSize, SPILLED_BYTES_MIN};
-use crate::ledger::{Balance, Ledger, Spilled, signed};
-use crate::spill::{Directory, SpillDisk};
-use crate::task;
+use crate::state_machine::group_state::GroupState;
 
 /// A load pauses when it is this part of the working room ahead of the sweep.
 const AHEAD_PART: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SweepSettings {
+pub struct SweepSettings {
     /// `spill-max`.
     pub bytes_max: u64,
     pub free_bytes_min: u64,
@@ -33,7 +33,7 @@ pub(crate) struct SweepSettings {
 }
 
 #[derive(Debug)]
-pub(crate) struct Sweep {
+pub struct Sweep {
     pub disk: Arc<SpillDisk>,
     pub settings: SweepSettings,
     ledger: Arc<Ledger>,
@@ -82,7 +82,7 @@ impl Sweep {
     }
 
     /// Registers a replica until its state is dropped. Call this before the replica loads anything.
-    pub fn join(self: &Arc<Self>, state: &Arc<GroupState>) {
+    pub(crate) fn join(self: &Arc<Self>, state: &Arc<GroupState>) {
         state.keyspace.allow_spilling(if self.spills_all { 1 } else { SPILLED_BYTES_MIN });
         state.room.sweep.get_or_init(|| self.clone());
         let mut replicas = self.replicas.lock();
@@ -105,22 +105,22 @@ impl Sweep {
     }
 
     /// Whether the disk has only just lost room that the cold strings need, and may get it back.
-    pub fn is_interrupted(&self) -> bool {
+    pub(crate) fn is_interrupted(&self) -> bool {
         self.is_interrupted.load(Relaxed)
     }
 
-    pub fn is_overfull(&self) -> bool {
+    pub(crate) fn is_overfull(&self) -> bool {
         self.is_overfull.load(Relaxed)
     }
 
     /// Whether a replica without room should keep out of the reserve: strings will spill, or nobody waits for it.
-    pub fn is_worth_awaiting(&self) -> bool {
+    pub(crate) fn is_worth_awaiting(&self) -> bool {
         self.stands_aside.load(Relaxed) || !self.is_stuck.load(Relaxed)
     }
 
     /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the
     /// sweep would leave behind them do not count as room.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         let balance = self.ledger.balance();
         !self.is_stuck.load(Relaxed) && self.excess_bytes(&balance) > signed(balance.working_bytes / AHEAD_PART)
     }

@@ -6,16 +6,16 @@
 //! the op is newer than the slot's copy. A group that takes a slot over at the source becomes its holder only after the
 //! giver's `Freeze`. These waits follow the order of events at the source, so they cannot deadlock.
 
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, MoveId, Promotion};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MoveId, Promotion};
-use crate::group::state_machine::slots::{Effect, Held, MoveOp, Outcome, SlotTable};
-use crate::planted::{self, Bug};
-use crate::slot::{Slot, SlotSet};
+use crate::state_machine::slots::{Effect, Held, MoveOp, Outcome, SlotTable};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct PairState {
+pub struct PairState {
     /// That of the meta group's record.
     pub generation: u64,
     pub mode: Mode,
@@ -34,7 +34,7 @@ pub(crate) struct PairState {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Mode {
+pub enum Mode {
     #[default]
     Writable,
     Sealed(Promotion),
@@ -46,7 +46,7 @@ pub(crate) enum Mode {
 
 /// A group of the source, as of one entry of its log.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Track {
+pub struct Track {
     pub place: LogPlace,
     pub stamp: Timestamp,
     pub table: SlotTable,
@@ -54,7 +54,7 @@ pub(crate) struct Track {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LogPlace {
+pub struct LogPlace {
     pub index: u64,
     /// Shows whether the source still has the same entry there. `None` if it is not known.
     pub term: Option<u64>,
@@ -75,7 +75,7 @@ enum SlotCopy {
 
 /// Some slots of a source's group, as of one position in its log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CopyHead {
+pub struct CopyHead {
     pub position: (u64, u32),
     /// The memory of the keys.
     pub bytes: u64,
@@ -85,7 +85,7 @@ pub(crate) struct CopyHead {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum PairChange {
+pub enum PairChange {
     /// Takes the role of the meta group's record.
     Turn {
         generation: u64,

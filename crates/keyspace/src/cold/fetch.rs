@@ -9,26 +9,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::{Condvar, Mutex};
 
-use crate::keyspace::cold::place::{Place, Segment};
-use crate::planted::{self, Bug};
+use crate::cold::place::{Place, Segment};
 
 /// Work on many cold strings reads about this much at a time.
-pub(crate) const FETCHED_BYTES_AT_ONCE: usize = 1 << 20;
+pub const FETCHED_BYTES_AT_ONCE: usize = 1 << 20;
 /// Reading across a smaller gap costs less than another read.
 const GAP_BYTES_MAX: usize = 16 << 10;
 const RUN_BYTES_MAX: usize = 120 << 10;
 
 /// Yields the strings in the order of their places.
 #[must_use]
-pub(crate) struct Fetch {
+pub struct Fetch {
     progress: Arc<Progress>,
     any_segment: Option<Arc<dyn Segment>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
+pub enum Urgency {
     /// A client waits.
     Awaited,
     Background,

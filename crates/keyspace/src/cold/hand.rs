@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::clock::Timestamp;
-use crate::keyspace::cold::sizes::ColdSize;
-use crate::keyspace::cold::swap::Picked;
-use crate::keyspace::locked::LOCK_POLL;
-use crate::keyspace::storage::{Bucket, Record};
-use crate::keyspace::store::Keyspace;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::cold::sizes::ColdSize;
+use crate::cold::swap::Picked;
+use crate::locked::LOCK_POLL;
+use crate::storage::{Bucket, Record};
+use crate::store::Keyspace;
 
 /// One call looks at about this many records at most.
 const LOOKS_MAX: usize = 1 << 16;
@@ -40,7 +41,8 @@ struct Search<'a> {
 
 impl Keyspace {
     /// The next strings that could spill, of about `bytes` or less, each with its coldness.
-    pub(crate) fn sample_spillable(&self, bytes: usize, now: Timestamp) -> Vec<(u64, Picked)> {
+    #[doc(hidden)]
+    pub fn sample_spillable(&self, bytes: usize, now: Timestamp) -> Vec<(u64, Picked)> {
         let (cold, ages) = (&self.context.cold, self.context.marks.ages(now));
         let is_wanted = |record: &Record| record.can_spill(cold.bytes_min.load(Relaxed)) && !cold.is_growing(record);
         let mut search = Search::new(bytes, |size| size.spillable_bytes > 0, &is_wanted);
@@ -49,7 +51,8 @@ impl Keyspace {
     }
 
     /// The next stubs in segments that are being emptied, and whether the hand has reached the end.
-    pub(crate) fn stubs_to_compact(&self, bytes: usize) -> (Vec<Picked>, bool) {
+    #[doc(hidden)]
+    pub fn stubs_to_compact(&self, bytes: usize) -> (Vec<Picked>, bool) {
         let is_wanted =
             |record: &Record| record.place().is_some_and(|place| place.segment.usage().is_emptying.load(Relaxed));
         let mut search = Search::new(bytes, |size| size.keys > 0, &is_wanted);

@@ -16,8 +16,11 @@ mod place;
 mod sizes;
 mod swap;
 
-pub(crate) use fetch::{FETCHED_BYTES_AT_ONCE, Fetch, Run, Urgency};
-pub(crate) use place::{Place, Segment, Usage};
+pub(crate) use fetch::Run;
+pub use fetch::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+pub use place::Place;
+pub(crate) use place::{Segment, Usage};
+pub(crate) use sizes::SPILLED_KEY_BYTES_MAX;
 pub(super) use sizes::{BucketSizes, ColdContext};
-pub(crate) use sizes::{ColdSize, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, SPILLED_KEY_BYTES_MAX};
-pub(crate) use swap::{Picked, Swap};
+pub use sizes::{ColdSize, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN};
+pub use swap::{Picked, Swap};

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use crate::keyspace::cold::fetch::Run;
+use crate::cold::fetch::Run;
 
 /// An append-only file. `spill/` implements this from a higher layer.
 pub(crate) trait Segment: std::fmt::Debug + Send + Sync {
@@ -30,7 +30,7 @@ pub(crate) struct Usage {
 }
 
 #[derive(Debug)]
-pub(crate) struct Place {
+pub struct Place {
     pub(super) segment: Arc<dyn Segment>,
     offset: u32,
     len: u32,
@@ -38,7 +38,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    pub fn new(segment: Arc<dyn Segment>, bytes: Range<u32>, crc32: u32) -> Self {
+    pub(crate) fn new(segment: Arc<dyn Segment>, bytes: Range<u32>, crc32: u32) -> Self {
         segment.usage().live_bytes.fetch_add(bytes.len() as u64, Relaxed);
         Self { segment, offset: bytes.start, len: bytes.end - bytes.start, crc32 }
     }

@@ -2,23 +2,23 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use kvorum_protocol::slot::Slot;
 use parking_lot::Mutex;
 
-use crate::keyspace::Counters;
-use crate::keyspace::cold::hand::Hands;
-use crate::keyspace::cold::swap::Returns;
-use crate::keyspace::storage::{Bucket, Record};
-use crate::keyspace::store::Keyspace;
-use crate::slot::Slot;
+use crate::Counters;
+use crate::cold::hand::Hands;
+use crate::cold::swap::Returns;
+use crate::storage::{Bucket, Record};
+use crate::store::Keyspace;
 
 /// A stub saves too little of a shorter string, and one appended byte would have to fetch all of a longer one.
-pub(crate) const SPILLED_BYTES_MIN: usize = 512;
-pub(crate) const SPILLED_BYTES_MAX: usize = 1 << 20;
+pub const SPILLED_BYTES_MIN: usize = 512;
+pub const SPILLED_BYTES_MAX: usize = 1 << 20;
 /// The key stays in memory, and each clone of its stub copies it.
 pub(crate) const SPILLED_KEY_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ColdSize {
+pub struct ColdSize {
     pub keys: u64,
     /// The part of the keyspace's bytes that is not in memory.
     pub bytes: u64,
@@ -32,7 +32,7 @@ pub(crate) struct ColdSize {
 
 /// Of one database of a bucket.
 #[derive(Debug, Default)]
-pub(in crate::keyspace) struct BucketSizes {
+pub(crate) struct BucketSizes {
     pub now: ColdSize,
     /// What the keyspace's totals include.
     reported: ColdSize,
@@ -40,7 +40,7 @@ pub(in crate::keyspace) struct BucketSizes {
 
 /// What all buckets of a keyspace share.
 #[derive(Debug, Default)]
-pub(in crate::keyspace) struct ColdContext {
+pub(crate) struct ColdContext {
     /// The length of the shortest string that spills; 0 if none does.
     pub(super) bytes_min: AtomicUsize,
     does_any_replica_spill: AtomicBool,
@@ -76,7 +76,7 @@ impl ColdSize {
     }
 
     /// The part of the data that need not be in memory.
-    pub fn movable_bytes(self) -> u64 {
+    pub(crate) fn movable_bytes(self) -> u64 {
         self.bytes + self.spillable_bytes
     }
 
@@ -127,49 +127,58 @@ impl ColdContext {
 
 impl Keyspace {
     /// Lets strings of at least `bytes_min` spill. The keyspace must still be empty.
-    pub(crate) fn allow_spilling(&self, bytes_min: usize) {
+    #[doc(hidden)]
+    pub fn allow_spilling(&self, bytes_min: usize) {
         assert_eq!(self.counters().keys + self.moving_bytes(), 0, "keys were stored without being counted");
         self.context.cold.bytes_min.store(bytes_min, Relaxed);
         self.set_any_replica_spills(true);
     }
 
     #[inline]
-    pub(crate) fn does_any_replica_spill(&self) -> bool {
+    #[doc(hidden)]
+    pub fn does_any_replica_spill(&self) -> bool {
         self.context.cold.does_any_replica_spill.load(Relaxed)
     }
 
-    pub(crate) fn set_any_replica_spills(&self, spills: bool) {
+    #[doc(hidden)]
+    pub fn set_any_replica_spills(&self, spills: bool) {
         self.context.cold.does_any_replica_spill.store(spills, Relaxed);
     }
 
     /// Always false for a scratch copy, which counts nothing.
     #[inline]
-    pub(crate) fn has_stubs(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_stubs(&self) -> bool {
         self.context.cold.totals[0].load(Relaxed) > 0
     }
 
-    pub(crate) fn cold_size(&self) -> ColdSize {
+    #[doc(hidden)]
+    pub fn cold_size(&self) -> ColdSize {
         self.context.cold.total()
     }
 
     /// The size of the data, and of the part that cannot spill. Each has its own bound.
-    pub(crate) fn whole_and_fixed_bytes(&self) -> [u64; 2] {
+    #[doc(hidden)]
+    pub fn whole_and_fixed_bytes(&self) -> [u64; 2] {
         [self.bytes(), self.bytes().saturating_sub(self.cold_size().movable_bytes())]
     }
 
     /// See [`ColdSize::movable_bytes`].
-    pub(crate) fn movable_bytes_of(&self, slot: Slot) -> u64 {
+    #[doc(hidden)]
+    pub fn movable_bytes_of(&self, slot: Slot) -> u64 {
         let of_bucket = |outer: &Bucket| outer.databases().map(|one| one.cold_size().movable_bytes()).sum::<u64>();
         slot.key_slots().map(|key_slot| self.read(key_slot, of_bucket)).sum()
     }
 
     /// While this is set, no string that is cold or can spill is picked for eviction.
-    pub(crate) fn set_spares_strings(&self, spares: bool) {
+    #[doc(hidden)]
+    pub fn set_spares_strings(&self, spares: bool) {
         self.context.cold.spares_strings.store(spares && self.context.cold.spills(), Relaxed);
     }
 
     /// The counters of the keys that are not spared.
-    pub(crate) fn unspared_counters(&self) -> Counters {
+    #[doc(hidden)]
+    pub fn unspared_counters(&self) -> Counters {
         let all = self.counters();
         if !self.context.cold.spares_strings.load(Relaxed) {
             return all;

@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
 
-use crate::keyspace::cold::fetch::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
-use crate::keyspace::cold::place::Place;
-use crate::keyspace::cold::sizes::{SPILLED_BYTES_MAX, SPILLED_BYTES_MIN};
-use crate::keyspace::entry::Entry;
-use crate::keyspace::locked::LOCK_POLL;
-use crate::keyspace::storage::{Bucket, Record};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::Value;
-use crate::planted::{self, Bug};
-use crate::slot::KeySlot;
+use crate::cold::fetch::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use crate::cold::place::Place;
+use crate::cold::sizes::{SPILLED_BYTES_MAX, SPILLED_BYTES_MIN};
+use crate::entry::Entry;
+use crate::locked::LOCK_POLL;
+use crate::storage::{Bucket, Record};
+use crate::store::Keyspace;
+use crate::terms::Value;
 
 /// A period of reads ends when it has fetched this part of the hot strings' size, or of the cold strings' if that is
 /// more. A string that is read less often would spill again before its next read.
@@ -26,14 +26,14 @@ const PERIOD_COLD_PART: u64 = 64;
 
 /// A clone of a string's record or of a stub, and where it was found.
 #[derive(Debug)]
-pub(crate) struct Picked {
+pub struct Picked {
     key_slot: KeySlot,
     database: u8,
     pub(super) record: Record,
 }
 
 #[derive(Debug)]
-pub(crate) struct Swap {
+pub struct Swap {
     old: Picked,
     new: Record,
 }
@@ -81,14 +81,16 @@ impl Picked {
 
 impl Keyspace {
     /// Adds the key's stubs in all databases.
-    pub(crate) fn pick_stubs(&self, key: &[u8], stubs: &mut Vec<Picked>) {
+    #[doc(hidden)]
+    pub fn pick_stubs(&self, key: &[u8], stubs: &mut Vec<Picked>) {
         self.visit_records(key, &mut |record, bucket| {
             stubs.extend(record.place().map(|_| Picked::new(record, bucket)))
         });
     }
 
     /// The memory of the key's strings, in all databases, that some replica may have spilled.
-    pub(crate) fn maybe_cold_bytes(&self, key: &[u8]) -> u64 {
+    #[doc(hidden)]
+    pub fn maybe_cold_bytes(&self, key: &[u8]) -> u64 {
         let mut bytes = 0;
         self.visit_records(key, &mut |record, bucket| {
             let is_in_range = (SPILLED_BYTES_MIN..=SPILLED_BYTES_MAX).contains(&record.value_len());
@@ -98,7 +100,8 @@ impl Keyspace {
     }
 
     /// Replaces the stubs by the strings that were fetched for them.
-    pub(crate) fn make_hot(&self, stubs: Vec<Picked>, values: Vec<Bytes>) {
+    #[doc(hidden)]
+    pub fn make_hot(&self, stubs: Vec<Picked>, values: Vec<Bytes>) {
         for (stub, value) in stubs.into_iter().zip(values) {
             let Swap { old, new } = stub.warmed(value);
             self.change(old.key_slot, |outer| outer.database_mut(old.database).swap(&old.record, new));
@@ -106,14 +109,16 @@ impl Keyspace {
     }
 
     /// Blocks.
-    pub(crate) fn fetch_and_make_hot(&self, stubs: Vec<Picked>) {
+    #[doc(hidden)]
+    pub fn fetch_and_make_hot(&self, stubs: Vec<Picked>) {
         let values = Picked::fetch(&stubs, Urgency::Awaited).wait();
         self.make_hot(stubs, values);
     }
 
     /// Leaves the swap out if its bucket is busy or its sub-table is shared. § The caller holds the apply turn, so that
     /// no string spills between apply's fetch and its op.
-    pub(crate) fn try_swap(&self, Swap { old, new }: Swap) {
+    #[doc(hidden)]
+    pub fn try_swap(&self, Swap { old, new }: Swap) {
         let cell = &self.cells[old.key_slot.index()];
         let Some(mut outer) = cell.bucket.try_write_for(LOCK_POLL) else { return };
         let (bucket, hash) = (outer.database_mut(old.database), old.record.hash);
@@ -124,7 +129,8 @@ impl Keyspace {
         self.settle(cell, &mut outer);
     }
 
-    pub(crate) fn take_returns(&self) -> Vec<Swap> {
+    #[doc(hidden)]
+    pub fn take_returns(&self) -> Vec<Swap> {
         let mut returns = self.context.cold.returns.lock();
         returns.swap_bytes = 0;
         std::mem::take(&mut returns.swaps)
@@ -143,12 +149,14 @@ impl Keyspace {
 impl Entry<'_> {
     /// `None` unless the string is cold.
     #[inline]
-    pub(crate) fn place(&self) -> Option<&Place> {
+    #[doc(hidden)]
+    pub fn place(&self) -> Option<&Place> {
         self.record().place()
     }
 
     /// Notes a client's read of a cold string, and returns whether the string should return to memory.
-    pub(crate) fn note_cold_read(&self) -> bool {
+    #[doc(hidden)]
+    pub fn note_cold_read(&self) -> bool {
         let cold = &self.bucket().context.cold;
         let (total, mut returns) = (cold.total(), cold.returns.lock());
         returns.period_bytes += self.value_len() as u64;
@@ -161,7 +169,8 @@ impl Entry<'_> {
 
 impl Bucket {
     /// For a detached bucket: replaces the key's stub by its string. If `returns`, so will the keyspace.
-    pub(crate) fn fill_in(&mut self, key: &[u8], value: Bytes, returns: bool) {
+    #[doc(hidden)]
+    pub fn fill_in(&mut self, key: &[u8], value: Bytes, returns: bool) {
         let index = self.find(self.hash(key), key).expect("the stub was cloned into this bucket");
         let hot = self.record(index).warmed(value);
         if returns {

@@ -6,11 +6,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::keyspace::eviction::policy::Judge;
-use crate::keyspace::storage::{Bucket, RECORDS_MAX};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{KeyAddress, SlotState};
-use crate::slot::KEY_SLOT_COUNT;
+use kvorum_protocol::slot::KEY_SLOT_COUNT;
+
+use crate::eviction::policy::Judge;
+use crate::storage::{Bucket, RECORDS_MAX};
+use crate::store::Keyspace;
+use crate::terms::{KeyAddress, SlotState};
 
 const HANDS: usize = 16;
 /// Where the key slot lies in a packed address.

@@ -3,18 +3,18 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::keyspace::memory::{MarkSettings, Turnover};
-use crate::keyspace::storage::{Bucket, Record};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::KeyAddress;
+use crate::memory::{MarkSettings, Turnover};
+use crate::storage::{Bucket, Record};
+use crate::store::Keyspace;
+use crate::terms::KeyAddress;
 
 /// The mark of a key that was read at a replica. It names the key by its hash, so it finds nothing on a replica that
 /// was built with another hash function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessHint {
     /// A packed [`KeyAddress`].
-    pub(in crate::keyspace) address: u64,
-    pub(in crate::keyspace) mark: u32,
+    pub(crate) address: u64,
+    pub(crate) mark: u32,
 }
 
 impl Keyspace {

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::eviction::hands::{Candidate, Hands, Sampling};
-use crate::keyspace::eviction::policy::{Judge, Policy, Ranking};
-use crate::keyspace::memory::access;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::KeyAddress;
+use crate::eviction::hands::{Candidate, Hands, Sampling};
+use crate::eviction::policy::{Judge, Policy, Ranking};
+use crate::memory::access;
+use crate::store::Keyspace;
+use crate::terms::KeyAddress;
 
 /// Of one call. Its victims go into one entry.
 const VICTIMS_MAX: usize = 4096;

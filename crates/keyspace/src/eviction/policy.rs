@@ -1,9 +1,10 @@
 //! The eviction policies: which keys may be evicted, and how they rank.
 
-use crate::clock::Timestamp;
-use crate::keyspace::memory::{Ages, access};
-use crate::keyspace::storage::Record;
-use crate::keyspace::store::Counters;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::memory::{Ages, access};
+use crate::storage::Record;
+use crate::store::Counters;
 
 /// The weighted policies evict one key of so many, whatever `maxmemory-samples` says.
 const WEIGHTED_SAMPLES: usize = 16;

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::clock::Timestamp;
-use crate::keyspace::event::Event;
-use crate::keyspace::memory::access;
-use crate::keyspace::storage::Bucket;
-use crate::planted::{self, Bug};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::event::Event;
+use crate::memory::access;
+use crate::storage::Bucket;
 
 /// What an eviction op says.
 #[derive(Debug, Clone, Copy)]

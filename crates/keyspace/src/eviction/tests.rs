@@ -1,11 +1,12 @@
 //! Picking and removing victims on one keyspace.
 
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
+
 use super::*;
-use crate::clock::Timestamp;
-use crate::keyspace::memory::MarkSettings;
-use crate::keyspace::storage::Bucket;
-use crate::keyspace::{Applied, HashSecret, Keyspace, Lookup, Position, SlotState, Time, Value};
-use crate::slot::{KeySlot, Slot};
+use crate::memory::MarkSettings;
+use crate::storage::Bucket;
+use crate::{Applied, HashSecret, Keyspace, Lookup, Position, SlotState, Time, Value};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const LATER: Option<Timestamp> = Some(Timestamp(9_000_000));

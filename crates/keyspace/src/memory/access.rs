@@ -13,13 +13,13 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
 
-use crate::clock::Timestamp;
-use crate::keyspace::eviction::{AccessHint, Ghosts};
-use crate::keyspace::expiry::NOTHING_DUE;
-use crate::keyspace::terms::{KeyAddress, Time};
-use crate::slot::KeySlot;
+use crate::eviction::{AccessHint, Ghosts};
+use crate::expiry::NOTHING_DUE;
+use crate::terms::{KeyAddress, Time};
 
 const COUNTER_INITIAL: u32 = 5;
 const COUNTER_MASK: u32 = 0xFF;
@@ -85,7 +85,7 @@ pub struct Marks {
     evicted_bytes: AtomicU64,
     moments: Mutex<Moments>,
     hints: Mutex<Vec<AccessHint>>,
-    pub(in crate::keyspace) ghosts: Ghosts,
+    pub(crate) ghosts: Ghosts,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -198,22 +198,22 @@ impl Marks {
         }
     }
 
-    pub(in crate::keyspace) fn take_hints(&self) -> Vec<AccessHint> {
+    pub(crate) fn take_hints(&self) -> Vec<AccessHint> {
         std::mem::take(&mut self.hints.lock())
     }
 
-    pub(in crate::keyspace) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
+    pub(crate) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
         self.evicted_bytes.store(self.evicted_bytes.load(Relaxed) + bytes as u64, Relaxed);
         if self.fresh.load(Relaxed) != TIMED {
             self.ghosts.insert(hash, count);
         }
     }
 
-    pub(in crate::keyspace) fn turnover(&self) -> Turnover {
+    pub(crate) fn turnover(&self) -> Turnover {
         Turnover { created_bytes: self.created_bytes.load(Relaxed), evicted_bytes: self.evicted_bytes.load(Relaxed) }
     }
 
-    pub(in crate::keyspace) fn set(&self, settings: MarkSettings) {
+    pub(crate) fn set(&self, settings: MarkSettings) {
         let (mut moments, seconds) = (self.moments.lock(), self.seconds.load(Relaxed));
         let MarkSettings { is_weighted, collects_hints, tick } = settings;
         let is_period_over = seconds.saturating_sub(self.hint_period.load(Relaxed)) >= HINT_PERIOD_SECONDS;
@@ -228,12 +228,12 @@ impl Marks {
         self.collects_hints.store(collects_hints, Relaxed);
     }
 
-    pub(in crate::keyspace) fn forget_recency(&self) {
+    pub(crate) fn forget_recency(&self) {
         let mut moments = self.moments.lock();
         moments.forgotten = Moment { seconds: self.seconds.load(Relaxed), tick: moments.tick };
     }
 
-    pub(in crate::keyspace) fn ages(&self, clock: Timestamp) -> Ages {
+    pub(crate) fn ages(&self, clock: Timestamp) -> Ages {
         let (Moments { tick, switched, forgotten }, seconds) = (*self.moments.lock(), seconds(clock));
         let since = |moment: Moment| {
             (seconds.saturating_sub(moment.seconds), tick.saturating_sub(moment.tick).min(TICK_MASK.into()) as u32)
@@ -285,7 +285,7 @@ impl AccessMark {
         self.0.load(Relaxed)
     }
 
-    pub(in crate::keyspace) fn set(&self, bits: u32) {
+    pub(crate) fn set(&self, bits: u32) {
         self.0.store(bits, Relaxed);
     }
 
@@ -323,19 +323,19 @@ impl AccessMark {
 
 impl KeyAddress {
     /// Orders addresses by key slot, database and hash.
-    pub(in crate::keyspace) fn packed(self) -> u64 {
+    pub(crate) fn packed(self) -> u64 {
         u64::from(self.key_slot.get()) << 36 | u64::from(self.database) << 32 | u64::from(self.hash)
     }
 
     /// `None` if there is no such key slot.
-    pub(in crate::keyspace) fn unpack(packed: u64) -> Option<Self> {
+    pub(crate) fn unpack(packed: u64) -> Option<Self> {
         let key_slot = KeySlot::new(u16::try_from(packed >> 36).ok()?)?;
         Some(Self { key_slot, database: (packed >> 32) as u8 & 0xF, hash: packed as u32 })
     }
 }
 
 /// Marks are in snapshots, so a simulation that runs again on a thread sends the same bytes only if it draws the same.
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub fn draw_anew() {
     DRAW.set(SEED);
 }

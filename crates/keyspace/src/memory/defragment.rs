@@ -3,11 +3,11 @@
 //! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
 //! that are written during a pass may be visited twice or not at all.
 
-use crate::keyspace::locked::LOCK_POLL;
-use crate::keyspace::memory::relocation::{Relocation, STEP_BYTES};
-use crate::keyspace::storage::{Bucket, INDEXED};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::SlotState;
+use crate::locked::LOCK_POLL;
+use crate::memory::relocation::{Relocation, STEP_BYTES};
+use crate::storage::{Bucket, INDEXED};
+use crate::store::Keyspace;
+use crate::terms::SlotState;
 
 /// Where a pass goes on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,7 +22,7 @@ pub struct DefragmentCursor {
 
 /// Where a pass goes on within a large collection.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::keyspace) struct ElementCursor {
+pub(crate) struct ElementCursor {
     pub part: usize,
     pub rank: usize,
 }

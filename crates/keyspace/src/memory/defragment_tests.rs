@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
+
 use super::*;
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::storage::Patch;
-use crate::keyspace::terms::{Applied, Position, SlotState, Value};
-use crate::slot::KeySlot;
+use crate::shape::ValueType;
+use crate::storage::Patch;
+use crate::terms::{Applied, Position, SlotState, Value};
 
 fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {
     let (keyspace, key_slot) = (Keyspace::new(HashSecret([1, 2, 3, 4])), KeySlot::of_key(b"t"));

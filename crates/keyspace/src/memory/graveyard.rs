@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-use crate::keyspace::storage::{Discarded, Record, SubTable};
-use crate::keyspace::tree::Tree;
+use crate::storage::{Discarded, Record, SubTable};
+use crate::tree::Tree;
 
 /// A larger tree is freed subtree by subtree.
 const TREE_BYTES_AT_ONCE: usize = 4 << 20;

@@ -9,7 +9,7 @@ mod graveyard;
 mod relocation;
 mod size_class;
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use access::draw_anew;
 pub use access::{AccessMark, Ages, MarkSettings, Marks, Turnover};
 pub use defragment::DefragmentCursor;

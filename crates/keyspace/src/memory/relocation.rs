@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::keyspace::memory::size_class::ARC_BYTES;
+use crate::memory::size_class::ARC_BYTES;
 
 /// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own.
 const PAGE_BYTES: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
@@ -35,7 +35,7 @@ pub struct Relocation {
     pub(super) is_at_document: bool,
     /// Unit tests run on another allocator, whose pages say nothing.
     #[cfg(test)]
-    pub(in crate::keyspace) moves_everything: bool,
+    pub(crate) moves_everything: bool,
 }
 
 /// A string that is too large to be copied under the lock.
@@ -57,7 +57,7 @@ impl Relocation {
     }
 
     /// To be called without a lock.
-    pub(in crate::keyspace) fn begin_step(&mut self) {
+    pub(crate) fn begin_step(&mut self) {
         self.work_bytes = 0;
         self.large = match std::mem::take(&mut self.large) {
             Large::Wanted(original) => Large::Copied { copy: Bytes::copy_from_slice(&original), original },
@@ -65,21 +65,21 @@ impl Relocation {
         };
     }
 
-    pub(in crate::keyspace) fn is_step_over(&self) -> bool {
+    pub(crate) fn is_step_over(&self) -> bool {
         self.work_bytes >= STEP_BYTES || self.wants_another_visit()
     }
 
     /// Whether the next step must begin with the record that was just visited.
-    pub(in crate::keyspace) fn wants_another_visit(&self) -> bool {
+    pub(crate) fn wants_another_visit(&self) -> bool {
         matches!(self.large, Large::Wanted(_))
     }
 
-    pub(in crate::keyspace) fn count_look(&mut self) {
+    pub(crate) fn count_look(&mut self) {
         self.work_bytes += LOOK_BYTES;
     }
 
     /// Replaces `owner` by a `copy` if its allocation should move. `span` gives that allocation's address and size.
-    pub(in crate::keyspace) fn relocate<T>(
+    pub(crate) fn relocate<T>(
         &mut self,
         owner: &mut T,
         span: fn(&T) -> (usize, usize),
@@ -92,7 +92,7 @@ impl Relocation {
         }
     }
 
-    pub(in crate::keyspace) fn relocate_vec<T>(&mut self, items: &mut Vec<T>) {
+    pub(crate) fn relocate_vec<T>(&mut self, items: &mut Vec<T>) {
         let span = |items: &Vec<T>| (items.as_ptr().addr(), items.capacity() * size_of::<T>());
         self.relocate(items, span, |items| {
             // The capacity is part of what the keyspace counts.
@@ -103,17 +103,14 @@ impl Relocation {
     }
 
     /// Moves the `Arc`'s own allocation and returns its content; `None` if it is shared.
-    pub(in crate::keyspace) fn relocate_arc<'a, T: Default>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
+    pub(crate) fn relocate_arc<'a, T: Default>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
         Arc::get_mut(arc)?;
         self.relocate(arc, arc_span, |arc| Arc::new(std::mem::take(Arc::get_mut(arc).expect("it is not shared"))));
         Arc::get_mut(arc)
     }
 
     /// Like `relocate_arc`, and moves the vector's items too.
-    pub(in crate::keyspace) fn relocate_node<'a, T: Clone>(
-        &mut self,
-        node: &'a mut Arc<Vec<T>>,
-    ) -> Option<&'a mut Vec<T>> {
+    pub(crate) fn relocate_node<'a, T: Clone>(&mut self, node: &'a mut Arc<Vec<T>>) -> Option<&'a mut Vec<T>> {
         if self.is_at_document && Arc::strong_count(node) > 1 {
             let mut copy = Vec::with_capacity(node.capacity());
             copy.extend_from_slice(node);
@@ -125,7 +122,7 @@ impl Relocation {
         Some(items)
     }
 
-    pub(in crate::keyspace) fn relocate_slice(&mut self, slice: &mut Arc<[u8]>) {
+    pub(crate) fn relocate_slice(&mut self, slice: &mut Arc<[u8]>) {
         // The address comes first: the reference count is in memory that would have to be fetched.
         let (address, bytes) = arc_span(slice);
         if self.should_move(address, bytes) && (self.is_at_document || Arc::strong_count(slice) == 1) {
@@ -134,14 +131,14 @@ impl Relocation {
         }
     }
 
-    pub(in crate::keyspace) fn relocate_bytes(&mut self, bytes: &mut Bytes) {
+    pub(crate) fn relocate_bytes(&mut self, bytes: &mut Bytes) {
         if bytes.len() <= STEP_BYTES && (self.is_at_document || bytes.is_unique()) {
             self.relocate(bytes, bytes_span, |bytes| Bytes::copy_from_slice(bytes));
         }
     }
 
     /// Like `relocate_bytes`, for the one string of a record that may be large.
-    pub(in crate::keyspace) fn relocate_string(&mut self, string: &mut Bytes) {
+    pub(crate) fn relocate_string(&mut self, string: &mut Bytes) {
         let (address, bytes) = bytes_span(string);
         if bytes <= STEP_BYTES {
             return self.relocate_bytes(string);
@@ -185,7 +182,7 @@ fn page_of(address: usize, bytes: usize) -> Option<usize> {
 }
 
 /// The address and size of an allocation that holds just `content`.
-pub(in crate::keyspace) fn span_of<T: ?Sized>(content: &T) -> (usize, usize) {
+pub(crate) fn span_of<T: ?Sized>(content: &T) -> (usize, usize) {
     (std::ptr::from_ref(content).addr(), size_of_val(content))
 }
 

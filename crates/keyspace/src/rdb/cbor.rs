@@ -3,9 +3,9 @@
 //! Redis writes definite lengths only. It packs an array of numbers into a tagged byte string, as in RFC 8746, and has
 //! a tag of its own for bfloat16. The caller parses the text, which refuses infinities and names that are not strings.
 
-use crate::keyspace::types::json::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Number, quote};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
+use crate::types::json::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Number, quote};
 
 /// The major types.
 const UNSIGNED: u8 = 0;

@@ -1,13 +1,13 @@
 //! How much memory reading a value takes, found without building the value.
 
-use crate::keyspace::types::json::{Footprint as JsonFootprint, STORED_PER_TEXT_BYTE};
-use crate::keyspace::types::time_series::SAMPLE_BYTES_MAX;
-use crate::keyspace::{AnyValue, MemberHasher, ValueType};
 use crate::rdb::file::Cursor;
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules;
 use crate::rdb::read::{Element, flat_type, read_value, walk_value};
+use crate::types::json::{Footprint as JsonFootprint, STORED_PER_TEXT_BYTE};
+use crate::types::time_series::SAMPLE_BYTES_MAX;
+use crate::{AnyValue, MemberHasher, ValueType};
 
 /// Three compressed bytes stand for at most 264, so a payload that announces more is malformed.
 const LZF_RATIO_MAX: u64 = 88;
@@ -24,14 +24,14 @@ const SERIES_BYTES_PER_CHARGED_BYTE: u64 = (2 * SAMPLE_BYTES_MAX / modules::CHAR
 
 /// Upper bounds for one value.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Footprint {
+pub struct Footprint {
     pub stored_bytes: u64,
     /// Freed when the value is complete.
     pub working_bytes: u64,
 }
 
 /// The size of a payload of DUMP once its strings are decompressed. Nothing is decoded or checked.
-pub(crate) fn expanded_bytes(payload: &[u8]) -> u64 {
+pub fn expanded_bytes(payload: &[u8]) -> u64 {
     let mut cursor = Cursor::new(payload);
     cursor.is_summed = false;
     // This version allows every type. The count stands wherever the walk ends.

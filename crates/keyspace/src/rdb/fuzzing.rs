@@ -1,10 +1,10 @@
 //! The property that the fuzz target and the mutation test check.
 
-use crate::keyspace::{HashSecret, MemberHasher};
 use crate::rdb::input::Input;
 use crate::rdb::kinds::Version;
 use crate::rdb::read::read_value;
 use crate::rdb::write::write_value;
+use crate::{HashSecret, MemberHasher};
 
 const EXPANDED_BYTES_MAX: u64 = 16 << 20;
 

@@ -9,7 +9,8 @@
 
 use std::borrow::Cow;
 
-use crate::protocol::{IntegerText, STRING_BYTES_MAX};
+use kvorum_protocol::{IntegerText, STRING_BYTES_MAX};
+
 use crate::rdb::error::DumpError;
 use crate::rdb::lzf;
 
@@ -22,7 +23,7 @@ pub struct Input<'a> {
     /// What decompressed strings and restored elements may still add up to.
     room_bytes: u64,
     /// § Streams are read as release 0.2 reads them, for a RESTORE that was logged below feature level 3.
-    pub(crate) has_level_2_streams: bool,
+    pub has_level_2_streams: bool,
 }
 
 impl<'a> Input<'a> {
@@ -35,17 +36,17 @@ impl<'a> Input<'a> {
     }
 
     /// Counts an element or a decompressed string of `bytes` bytes against the limit.
-    pub fn charge(&mut self, bytes: usize) -> Result<(), DumpError> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DumpError> {
         let bytes = Some(bytes as u64).filter(|bytes| *bytes <= STRING_BYTES_MAX).ok_or(DumpError::TooLarge)?;
         self.room_bytes = self.room_bytes.checked_sub(bytes + ELEMENT_BYTES).ok_or(DumpError::TooLarge)?;
         Ok(())
     }
 
-    pub fn bytes(&mut self, len: u64) -> Result<&'a [u8], DumpError> {
+    pub(crate) fn bytes(&mut self, len: u64) -> Result<&'a [u8], DumpError> {
         usize::try_from(len).ok().and_then(|len| self.rest.split_off(..len)).ok_or(DumpError::Format)
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
         self.bytes(N as u64)?.try_into().map_err(|_| DumpError::Format)
     }
 
@@ -54,14 +55,14 @@ impl<'a> Input<'a> {
     }
 
     /// A little-endian integer of 1 to 8 bytes.
-    pub fn signed(&mut self, width: u8) -> Result<i64, DumpError> {
+    pub(crate) fn signed(&mut self, width: u8) -> Result<i64, DumpError> {
         let bytes = self.bytes(width.into())?;
         let mut wide = [0; 8];
         wide[8 - bytes.len()..].copy_from_slice(bytes);
         Ok(i64::from_le_bytes(wide) >> (64 - 8 * width))
     }
 
-    pub fn length(&mut self) -> Result<u64, DumpError> {
+    pub(crate) fn length(&mut self) -> Result<u64, DumpError> {
         match self.byte()? {
             short @ ..0x40 => Ok(short.into()),
             high @ 0x40..0x80 => Ok(u16::from_be_bytes([high & 0x3F, self.byte()?]).into()),

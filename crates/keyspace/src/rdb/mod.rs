@@ -35,16 +35,15 @@ mod trailer;
 mod write;
 
 pub use error::DumpError;
-pub(crate) use footprint::{Footprint, expanded_bytes};
+pub use footprint::{Footprint, expanded_bytes};
 #[cfg(fuzzing)]
 pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
-pub use modules::is_module_payload;
-pub(crate) use modules::{is_series_payload, payload_level};
+pub use modules::{is_module_payload, is_series_payload, payload_level};
 pub use output::Output;
 pub use read::{Element, read_value};
 pub use trailer::{check_trailer, stated_version, with_trailer};
-pub(crate) use write::append_value;
-#[cfg(test)]
+pub use write::append_value;
+#[cfg(debug_assertions)]
 pub use write::write_value;

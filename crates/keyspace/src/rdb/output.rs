@@ -1,6 +1,7 @@
 //! Writes RDB's lengths and strings, as `input.rs` draws them. Strings are written as they are, without compression.
 
-use crate::clock::Timestamp;
+use kvorum_runtime::clock::Timestamp;
+
 use crate::rdb::kinds::Version;
 
 /// A streaming output hands its bytes on when it has this many.
@@ -22,31 +23,31 @@ impl Output {
     }
 
     /// An output without a limit, which hands its bytes to `sink` in pieces. Writing fails once that returns `None`.
-    pub fn streaming(sink: impl FnMut(Vec<u8>) -> Option<()> + 'static) -> Self {
+    pub(crate) fn streaming(sink: impl FnMut(Vec<u8>) -> Option<()> + 'static) -> Self {
         Self { sink: Some(Box::new(sink)), ..Self::new(usize::MAX) }
     }
 
     /// Hands the bytes to the sink, if there is one.
-    pub fn flush(&mut self) -> Option<()> {
+    pub(crate) fn flush(&mut self) -> Option<()> {
         self.sink.as_mut().map_or(Some(()), |sink| sink(std::mem::take(&mut self.bytes)))
     }
 
     /// Writes a type byte, and in a file the key that follows it.
-    pub fn begin_value(&mut self, kind: u8, key: Option<&[u8]>) -> Option<()> {
+    pub(crate) fn begin_value(&mut self, kind: u8, key: Option<&[u8]>) -> Option<()> {
         self.bytes.push(kind);
         key.map_or(Some(()), |key| self.string(key))
     }
 
-    pub fn need(&mut self, version: Version) {
+    pub(crate) fn need(&mut self, version: Version) {
         self.version = self.version.max(version);
     }
 
     /// `None` if `bytes` more would pass the limit.
-    pub fn check_room(&self, bytes: usize) -> Option<()> {
+    pub(crate) fn check_room(&self, bytes: usize) -> Option<()> {
         (self.bytes.len().saturating_add(bytes) <= self.bytes_max).then_some(())
     }
 
-    pub fn length(&mut self, length: u64) {
+    pub(crate) fn length(&mut self, length: u64) {
         match length {
             ..0x40 => self.bytes.push(length as u8),
             0x40..0x4000 => self.bytes.extend((0x4000 | length as u16).to_be_bytes()),
@@ -55,11 +56,11 @@ impl Output {
         }
     }
 
-    pub fn count(&mut self, count: usize) {
+    pub(crate) fn count(&mut self, count: usize) {
         self.length(count as u64);
     }
 
-    pub fn time(&mut self, time: Timestamp) {
+    pub(crate) fn time(&mut self, time: Timestamp) {
         self.bytes.extend(time.as_ms().to_le_bytes());
     }
 
@@ -71,7 +72,7 @@ impl Output {
     }
 
     /// Writes bytes without a length. The caller has checked the limit.
-    pub fn raw(&mut self, mut bytes: &[u8]) -> Option<()> {
+    pub(crate) fn raw(&mut self, mut bytes: &[u8]) -> Option<()> {
         while self.sink.is_some()
             && let Some(piece) = bytes.split_off(..PIECE_BYTES.saturating_sub(self.bytes.len()))
         {

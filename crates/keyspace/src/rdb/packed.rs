@@ -11,7 +11,8 @@
 //! ```
 //! A count of 0xFFFF stands for that many or more. Sizes and offsets that only serve to walk backwards are skipped.
 
-use crate::protocol::{IntegerText, parse_integer};
+use kvorum_protocol::{IntegerText, parse_integer};
+
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 

@@ -5,19 +5,19 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::hash::{Field, Hash};
-use crate::keyspace::types::list::{End, List};
-use crate::keyspace::types::set::Set;
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{AnyValue, Collection, CollectionType, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules;
 use crate::rdb::packed::{Items, Packing};
 use crate::rdb::read_stream::read_stream;
+use crate::types::hash::{Field, Hash};
+use crate::types::list::{End, List};
+use crate::types::set::Set;
+use crate::types::zset::SortedSet;
+use crate::{AnyValue, Collection, CollectionType, MemberHasher, ValueType};
 
 /// How a node of a list holds its elements.
 const NODE_PLAIN: u64 = 1;

@@ -14,15 +14,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::stream::{
-    ConsumerGroup, ConsumerNumber, Figures, Idempotence, Pending, Receipt, Stream, StreamId,
-};
+use kvorum_runtime::clock::Timestamp;
+
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
 use crate::rdb::packed::{Item, Items, Packing};
 use crate::rdb::read::repeat;
+use crate::types::stream::{ConsumerGroup, ConsumerNumber, Figures, Idempotence, Pending, Receipt, Stream, StreamId};
 
 /// The pending entries of a group whose owners have not been read yet, with their delivery times and counts.
 type Unowned = BTreeMap<StreamId, (Timestamp, i64)>;

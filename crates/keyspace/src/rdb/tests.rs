@@ -4,8 +4,8 @@
 use super::crc::crc64;
 use super::fuzzing::check_round_trip;
 use super::*;
-use crate::keyspace::{Dice, HashSecret, MemberHasher};
 use crate::rdb::error::DumpError;
+use crate::{Dice, HashSecret, MemberHasher};
 
 /// DUMP's replies without their trailers, from Redis 7.4 unless named otherwise.
 const RECORDED: &[(&str, &str)] = &[
@@ -209,7 +209,7 @@ fn expansion_and_output_stop_at_their_limits() {
     assert_eq!(rewrite(compressed, 2 * (265 + 16)).map(|written| written.len()), Ok(3 + 265));
     assert_eq!(rewrite(compressed, 2 * (265 + 16) - 1), Err(DumpError::TooLarge));
     assert_eq!(rewrite("00 c3 02 8020000001 0061", u64::MAX), Err(DumpError::TooLarge));
-    let string = crate::keyspace::AnyValue::String(bytes::Bytes::from(vec![0; 100]).into());
+    let string = crate::AnyValue::String(bytes::Bytes::from(vec![0; 100]).into());
     assert_eq!(write_value(string, 99), None);
 }
 

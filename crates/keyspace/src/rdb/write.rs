@@ -12,13 +12,8 @@
 
 use std::ops::Range;
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::hash::Hash;
-use crate::keyspace::types::list::List;
-use crate::keyspace::types::set::Set;
-use crate::keyspace::types::stream::{ConsumerGroup, Idempotence, Stream, StreamEntry, StreamId};
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{AnyValue, ValueType};
+use kvorum_runtime::clock::Timestamp;
+
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules::{
     write_count_min, write_cuckoo, write_document, write_filter, write_series, write_t_digest, write_top_k,
@@ -26,6 +21,12 @@ use crate::rdb::modules::{
 };
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::stream::{ConsumerGroup, Idempotence, Stream, StreamEntry, StreamId};
+use crate::types::zset::SortedSet;
+use crate::{AnyValue, ValueType};
 
 /// Redis's default limits on a node of a stream.
 const NODE_ENTRIES_MAX: usize = 100;

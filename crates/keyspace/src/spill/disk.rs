@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use kvorum_runtime::workers;
 use parking_lot::{Condvar, Mutex};
 
-use crate::keyspace::{Run, Segment, Urgency, Usage};
 use crate::spill::file::{AlignedBuffer, BLOCK_BYTES, Directory, SpillFile};
-use crate::workers;
+use crate::{Run, Segment, Urgency, Usage};
 
 const READER_COUNT: usize = 16;
 /// The writer's index in `SpillDisk::busy_seconds`.
@@ -25,7 +25,7 @@ const READ_BYTES_MAX: usize = 128 << 10;
 const STACK_BYTES: usize = 256 << 10;
 const BUSY_SECONDS_MAX: u64 = 10;
 
-pub(crate) struct SpillDisk {
+pub struct SpillDisk {
     pub directory: Directory,
     pub figures: DiskFigures,
     queue: Mutex<Queue>,
@@ -35,7 +35,7 @@ pub(crate) struct SpillDisk {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct DiskFigures {
+pub struct DiskFigures {
     pub file_bytes: AtomicU64,
     pub read_count: AtomicU64,
     /// With the time in the queue.

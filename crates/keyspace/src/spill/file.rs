@@ -7,7 +7,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-#[cfg(test)]
+#[cfg(debug_assertions)]
 use std::sync::{Arc, atomic::AtomicBool, atomic::Ordering::Relaxed};
 
 /// Buffers and writes are aligned to this size, and so are reads unless the disk has smaller sectors.
@@ -15,7 +15,7 @@ pub(super) const BLOCK_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SpillError {
+pub enum SpillError {
     #[error("spill-dir: {} is in memory, so spilling would free nothing; name a directory on a local disk", .0.display())]
     InMemory(PathBuf),
     #[error("spill-dir: {} does not allow direct I/O; name a directory on Linux's ext4 or XFS", .0.display())]
@@ -25,15 +25,15 @@ pub(crate) enum SpillError {
 }
 
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub struct Directory {
     pub path: PathBuf,
     pub(super) sector_bytes: usize,
     /// Files are kept in memory instead, and have these faults.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     pub(super) simulated: Option<Arc<Faults>>,
 }
 
-#[cfg(test)]
+#[cfg(debug_assertions)]
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     pub is_full: AtomicBool,
@@ -43,7 +43,7 @@ pub(super) struct Faults {
 #[derive(Debug)]
 pub(super) enum SpillFile {
     Real(File),
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     Simulated(parking_lot::Mutex<Vec<u8>>, Arc<Faults>),
 }
 
@@ -56,8 +56,8 @@ impl Directory {
         let mut directory = Self {
             path: path.to_owned(),
             sector_bytes: BLOCK_BYTES,
-            #[cfg(test)]
-            simulated: crate::clock::simulated::clocks().map(|_| Arc::default()),
+            #[cfg(debug_assertions)]
+            simulated: kvorum_runtime::clock::simulated::clocks().map(|_| Arc::default()),
         };
         if directory.is_simulated() {
             return Ok(directory);
@@ -80,14 +80,14 @@ impl Directory {
     }
 
     #[cfg(test)]
-    pub fn simulated() -> Self {
+    pub(crate) fn simulated() -> Self {
         Self { path: PathBuf::new(), sector_bytes: SECTOR_BYTES, simulated: Some(Arc::default()) }
     }
 
     pub fn is_simulated(&self) -> bool {
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         return self.simulated.is_some();
-        #[cfg(not(test))]
+        #[cfg(not(debug_assertions))]
         false
     }
 
@@ -103,13 +103,13 @@ impl Directory {
     }
 
     pub(super) fn create(&self) -> io::Result<SpillFile> {
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         if let Some(faults) = &self.simulated {
             return Ok(SpillFile::Simulated(parking_lot::Mutex::default(), faults.clone()));
         }
         // The directory always looks empty, so a cleaner may have removed it.
         fs::create_dir_all(&self.path)?;
-        let path = self.path.join(format!("{:016x}.spill", crate::random::draw_u64()));
+        let path = self.path.join(format!("{:016x}.spill", kvorum_runtime::random::draw_u64()));
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         fs::remove_file(&path)?;
         bypass_cache(&file)?;
@@ -121,9 +121,9 @@ impl SpillFile {
     pub fn write(&self, bytes: &[u8], offset: usize) -> io::Result<()> {
         match self {
             Self::Real(file) => file.write_all_at(bytes, offset as u64),
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             Self::Simulated(_, faults) if faults.is_full.load(Relaxed) => Err(io::ErrorKind::StorageFull.into()),
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             Self::Simulated(stored, _) => {
                 let mut stored = stored.lock();
                 stored.resize(offset, 0);
@@ -136,7 +136,7 @@ impl SpillFile {
     pub fn read(&self, bytes: &mut [u8], offset: usize) -> io::Result<()> {
         match self {
             Self::Real(file) => file.read_exact_at(bytes, offset as u64),
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             Self::Simulated(stored, faults) => {
                 let stored = stored.lock();
                 bytes.copy_from_slice(stored.get(offset..offset + bytes.len()).ok_or(io::ErrorKind::UnexpectedEof)?);

@@ -12,6 +12,6 @@ mod file;
 mod tests;
 mod writer;
 
-pub(crate) use disk::SpillDisk;
-pub(crate) use file::{Directory, SpillError};
-pub(crate) use writer::{Allowance, SegmentWriter, segment_count_max};
+pub use disk::SpillDisk;
+pub use file::{Directory, SpillError};
+pub use writer::{Allowance, SegmentWriter, segment_count_max};

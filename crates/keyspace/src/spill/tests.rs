@@ -4,16 +4,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{Bug, plant};
+
 use super::file::Faults;
 use super::{Allowance, Directory, SegmentWriter, SpillDisk};
-use crate::clock::Timestamp;
-use crate::keyspace::{
+use crate::{
     Applied, Bucket, ColdSize, Delta, Dice, Encoded, Entry, FETCHED_BYTES_AT_ONCE, Fetch, HashSecret, Keyspace, Lookup,
     PIECE_BYTES, Patch, Picked, Position, ReadAhead, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, SlotState, Swap, Time,
     Urgency, Value,
 };
-use crate::planted::{Bug, plant};
-use crate::slot::KeySlot;
 
 const NOW: Timestamp = Timestamp(1000);
 const KEY: &[u8] = b"{t}";

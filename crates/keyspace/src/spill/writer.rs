@@ -7,10 +7,11 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Place, SPILLED_BYTES_MAX, Value};
-use crate::planted::{self, Bug};
+use kvorum_runtime::planted::{self, Bug};
+
 use crate::spill::disk::{FileSegment, SpillDisk, WRITER};
 use crate::spill::file::{AlignedBuffer, BLOCK_BYTES, is_full};
+use crate::{FETCHED_BYTES_AT_ONCE, Place, SPILLED_BYTES_MAX, Value};
 
 const SEGMENT_PART: u64 = 1000;
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
@@ -22,7 +23,7 @@ const GAIN_PART: u64 = 16;
 /// A batch ends with the string that fills it.
 const BATCH_BYTES_MAX: usize = FETCHED_BYTES_AT_ONCE + SPILLED_BYTES_MAX;
 
-pub(crate) struct SegmentWriter {
+pub struct SegmentWriter {
     disk: Arc<SpillDisk>,
     bytes_max: u64,
     pub segment_bytes: u64,
@@ -36,7 +37,7 @@ pub(crate) struct SegmentWriter {
 
 /// The space that spilling leaves free on its disk.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     /// Never taken.
     pub free_bytes_min: u64,
     /// Beside that, for the log and the next snapshots. Compaction may borrow from it.
@@ -44,7 +45,7 @@ pub(crate) struct Allowance {
 }
 
 /// How many files may be open under this `spill-max`.
-pub(crate) fn segment_count_max(bytes_max: u64) -> u64 {
+pub fn segment_count_max(bytes_max: u64) -> u64 {
     bytes_max.div_ceil(segment_bytes(bytes_max))
 }
 

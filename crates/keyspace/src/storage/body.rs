@@ -13,16 +13,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
 use small_fixed_array::FixedArray;
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::Collection;
-use crate::keyspace::memory::{ARC_BYTES, allocated};
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::rope::SharedValue;
-use crate::keyspace::storage::stub::Stub;
-use crate::keyspace::terms::Value;
-use crate::keyspace::tree::{Leaf, Packed};
+use crate::collection::Collection;
+use crate::memory::{ARC_BYTES, allocated};
+use crate::shape::Shape;
+use crate::storage::rope::SharedValue;
+use crate::storage::stub::Stub;
+use crate::terms::Value;
+use crate::tree::{Leaf, Packed};
 
 /// § Times the records of a sub-table, this bounds what one copy-on-write copies under a bucket's lock: 256 KiB.
 pub const INLINE_BYTES_MAX: usize = u8::MAX as usize;

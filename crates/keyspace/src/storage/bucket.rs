@@ -10,32 +10,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use ahash::RandomState;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::cold::{BucketSizes, ColdContext, ColdSize};
-use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::entry::{Entry, Lookup};
-use crate::keyspace::event::Event;
-use crate::keyspace::index_marks::IndexMarks;
-use crate::keyspace::journal::Journal;
-use crate::keyspace::memory::{Graveyard, Marks};
-use crate::keyspace::storage::body::Traits;
-use crate::keyspace::storage::lookup_counts::LookupCounts;
-use crate::keyspace::storage::prefetch::{prefetch, prefetch_shared};
-use crate::keyspace::storage::record::{Discarded, Record};
-use crate::keyspace::storage::rope::Patch;
-use crate::keyspace::storage::series_list::SeriesList;
-use crate::keyspace::storage::table::{ExportHolder, HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
-use crate::keyspace::terms::{Position, SlotState, Time, Value};
-use crate::keyspace::transfer::Captures;
-use crate::slot::KeySlot;
+use crate::cold::{BucketSizes, ColdContext, ColdSize};
+use crate::collection::MemberHasher;
+use crate::entry::{Entry, Lookup};
+use crate::event::Event;
+use crate::index_marks::IndexMarks;
+use crate::journal::Journal;
+use crate::memory::{Graveyard, Marks};
+use crate::storage::body::Traits;
+use crate::storage::lookup_counts::LookupCounts;
+use crate::storage::prefetch::{prefetch, prefetch_shared};
+use crate::storage::record::{Discarded, Record};
+use crate::storage::rope::Patch;
+use crate::storage::series_list::SeriesList;
+use crate::storage::table::{ExportHolder, HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
+use crate::terms::{Position, SlotState, Time, Value};
+use crate::transfer::Captures;
 
 /// A bit of `Bucket::hooks`: a snapshot may be reading this database in steps; see `capture.rs`.
-pub(in crate::keyspace) const SCANNED: u8 = 1;
+pub(crate) const SCANNED: u8 = 1;
 /// A bit of `Bucket::hooks`: changes are marked for the search indexes; see `index_marks.rs`.
-pub(in crate::keyspace) const INDEXED: u8 = 2;
+pub(crate) const INDEXED: u8 = 2;
 
 /// What all buckets of a keyspace share. The counts are of this process, and not replicated.
 #[derive(Debug)]
@@ -45,10 +45,10 @@ pub struct Context {
     pub marks: Marks,
     pub graveyard: Graveyard,
     pub captures: Captures,
-    pub(in crate::keyspace) export_holders: parking_lot::Mutex<Vec<std::sync::Weak<dyn ExportHolder>>>,
+    pub(crate) export_holders: parking_lot::Mutex<Vec<std::sync::Weak<dyn ExportHolder>>>,
     pub journal: Journal,
-    pub(in crate::keyspace) cold: ColdContext,
-    pub(in crate::keyspace) index_marks: IndexMarks,
+    pub(crate) cold: ColdContext,
+    pub(crate) index_marks: IndexMarks,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
     pub lookups: LookupCounts,
@@ -57,7 +57,7 @@ pub struct Context {
     pub evicted: AtomicU64,
     /// The sum of all values that were stored as copies of others.
     pub shared_bytes: AtomicU64,
-    pub(in crate::keyspace) attached: std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
+    pub(crate) attached: std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
 }
 
 /// How much one database of a bucket holds.
@@ -78,29 +78,29 @@ pub struct TableRef {
 
 #[derive(Debug)]
 pub struct Bucket {
-    pub(in crate::keyspace) position: Position,
-    pub(in crate::keyspace) state: SlotState,
-    pub(in crate::keyspace) key_slot: KeySlot,
-    pub(in crate::keyspace) database: u8,
+    pub(crate) position: Position,
+    pub(crate) state: SlotState,
+    pub(crate) key_slot: KeySlot,
+    pub(crate) database: u8,
     /// Who must hear of changes. A write tests the whole byte once, so a hook that is off costs nothing.
-    pub(in crate::keyspace) hooks: AtomicU8,
+    pub(crate) hooks: AtomicU8,
     /// A transaction is being applied to it; see `isolation.rs`.
-    pub(in crate::keyspace) is_busy: bool,
+    pub(crate) is_busy: bool,
     /// Most buckets have one, which is then found without another wait for memory.
-    pub(in crate::keyspace) tables: SmallVec<[TableRef; 1]>,
-    pub(in crate::keyspace) size: Size,
+    pub(crate) tables: SmallVec<[TableRef; 1]>,
+    pub(crate) size: Size,
     /// What the keyspace's counters include of this bucket.
-    pub(in crate::keyspace) reported: Size,
+    pub(crate) reported: Size,
     /// Earliest expiry set during this apply.
-    pub(in crate::keyspace) earliest_noted: i64,
+    pub(crate) earliest_noted: i64,
     /// The other databases, in ascending order.
     #[expect(clippy::box_collection, reason = "most buckets have none, and there are 16384 buckets")]
-    pub(in crate::keyspace) others: Option<Box<Vec<Bucket>>>,
-    pub(in crate::keyspace) context: Arc<Context>,
+    pub(crate) others: Option<Box<Vec<Bucket>>>,
+    pub(crate) context: Arc<Context>,
     /// The time series of this database, if it has any.
     pub(super) series: Option<Box<SeriesList>>,
     /// `None` unless the keyspace spills.
-    pub(in crate::keyspace) cold: Option<Box<BucketSizes>>,
+    pub(crate) cold: Option<Box<BucketSizes>>,
 }
 
 /// In this order.
@@ -113,13 +113,13 @@ pub enum WarmStep {
 
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::keyspace) struct RecordIndex {
+pub(crate) struct RecordIndex {
     pub(super) table: usize,
     pub(super) record: usize,
 }
 
 /// Where a key is, or where it belongs.
-pub(in crate::keyspace) type Found = Result<RecordIndex, RecordIndex>;
+pub(crate) type Found = Result<RecordIndex, RecordIndex>;
 
 impl Context {
     pub fn new(secret: HashSecret) -> Self {
@@ -149,7 +149,7 @@ impl Context {
 }
 
 impl Bucket {
-    pub(in crate::keyspace) fn new(context: Arc<Context>, key_slot: KeySlot, database: u8) -> Self {
+    pub(crate) fn new(context: Arc<Context>, key_slot: KeySlot, database: u8) -> Self {
         Self {
             position: Position::default(),
             state: SlotState::Absent,
@@ -179,7 +179,7 @@ impl Bucket {
 
     /// Whether clients may read it now. § To be checked under the same lock as the read.
     #[inline]
-    pub(in crate::keyspace) fn is_readable(&self) -> bool {
+    pub(crate) fn is_readable(&self) -> bool {
         self.state == SlotState::Owned && !self.is_busy
     }
 
@@ -333,21 +333,21 @@ impl Bucket {
         }
     }
 
-    pub(in crate::keyspace) fn hash(&self, key: &[u8]) -> u32 {
+    pub(crate) fn hash(&self, key: &[u8]) -> u32 {
         self.context.hash(key)
     }
 
-    pub(in crate::keyspace) fn table_of(&self, hash: u32) -> usize {
+    pub(crate) fn table_of(&self, hash: u32) -> usize {
         self.tables.partition_point(|table| table.first <= hash).saturating_sub(1)
     }
 
-    pub(in crate::keyspace) fn range(&self, table: usize) -> HashRange {
+    pub(crate) fn range(&self, table: usize) -> HashRange {
         let last = self.tables.get(table + 1).map_or(u32::MAX, |next| next.first - 1);
         HashRange { first: self.tables[table].first, last }
     }
 
     /// Fetches what `find` will look at next; each step knows where that is once the step before it has come.
-    pub(in crate::keyspace) fn warm(&self, hash: u32, step: WarmStep) {
+    pub(crate) fn warm(&self, hash: u32, step: WarmStep) {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return };
         match step {
@@ -362,7 +362,7 @@ impl Bucket {
         }
     }
 
-    pub(in crate::keyspace) fn find(&self, hash: u32, key: &[u8]) -> Found {
+    pub(crate) fn find(&self, hash: u32, key: &[u8]) -> Found {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return Err(RecordIndex { table, record: 0 }) };
         match reference.table.find(self.range(table), hash, key) {
@@ -372,7 +372,7 @@ impl Bucket {
     }
 
     /// Finds the key for a write. § What is due at `stamp`, the key or some of its elements, is removed first.
-    pub(in crate::keyspace) fn find_live(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
+    pub(crate) fn find_live(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
         self.context.marks.advance_clock(stamp);
         let index = self.find(hash, key)?;
         let record = self.record(index);
@@ -406,7 +406,7 @@ impl Bucket {
         }
     }
 
-    pub(in crate::keyspace) fn record(&self, index: RecordIndex) -> &Record {
+    pub(crate) fn record(&self, index: RecordIndex) -> &Record {
         &self.tables[index.table].table.records()[index.record]
     }
 
@@ -438,11 +438,7 @@ impl Bucket {
     }
 
     /// Changes or replaces a record, and accounts for its new size and expiry.
-    pub(in crate::keyspace) fn change(
-        &mut self,
-        index: RecordIndex,
-        change: impl FnOnce(&mut Record) -> Option<Discarded>,
-    ) {
+    pub(crate) fn change(&mut self, index: RecordIndex, change: impl FnOnce(&mut Record) -> Option<Discarded>) {
         let had_series = self.series.is_some() && self.record(index).is_time_series();
         self.change_in_place(index, change);
         let record = self.record(index);
@@ -472,7 +468,7 @@ impl Bucket {
     }
 
     /// Inserts the record of a key that is being created.
-    pub(in crate::keyspace) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
+    pub(crate) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
         record.mark = self.context.marks.new_mark(record.hash, record.memory_bytes());
         if self.context.journal.is_on() {
             self.record_event(Event::New, record.key());
@@ -480,7 +476,7 @@ impl Bucket {
         self.insert_at(index, record);
     }
 
-    pub(in crate::keyspace) fn insert_at(&mut self, index: RecordIndex, record: Record) {
+    pub(crate) fn insert_at(&mut self, index: RecordIndex, record: Record) {
         if *self.hooks.get_mut() != 0 {
             self.run_hooks(&record);
         }
@@ -507,7 +503,7 @@ impl Bucket {
         }
     }
 
-    pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
+    pub(crate) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(index);
         self.count_cold(index, u64::wrapping_sub);
         let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
@@ -559,7 +555,7 @@ impl Bucket {
     }
 
     /// Lower bound of the earliest expiry in this database, in milliseconds.
-    pub(in crate::keyspace) fn next_expiry(&self) -> i64 {
+    pub(crate) fn next_expiry(&self) -> i64 {
         self.tables.iter().map(|table| table.next_expiry.load(Relaxed)).min().unwrap_or(i64::MAX)
     }
 }

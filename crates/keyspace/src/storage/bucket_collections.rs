@@ -1,13 +1,14 @@
 //! A bucket's operations on collections, and on values of any type. Hot path.
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::Collection;
-use crate::keyspace::entry::{AnyValue, Entry};
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::storage::bucket::{Bucket, RecordIndex};
-use crate::keyspace::storage::record::Record;
-use crate::keyspace::terms::Value;
-use crate::keyspace::transfer::Restored;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::collection::Collection;
+use crate::entry::{AnyValue, Entry};
+use crate::shape::ValueType;
+use crate::storage::bucket::{Bucket, RecordIndex};
+use crate::storage::record::Record;
+use crate::terms::Value;
+use crate::transfer::Restored;
 
 /// The key holds a value of another type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +38,7 @@ impl Bucket {
         Ok(())
     }
 
-    pub(in crate::keyspace) fn update_collection_at(
+    pub(crate) fn update_collection_at(
         &mut self,
         index: RecordIndex,
         change: &mut dyn FnMut(Collection) -> Collection,

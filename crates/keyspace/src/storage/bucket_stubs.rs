@@ -2,14 +2,14 @@
 
 use bytes::BytesMut;
 
-use crate::keyspace::cold::SPILLED_BYTES_MIN;
-use crate::keyspace::storage::bucket::{Bucket, RecordIndex};
-use crate::keyspace::storage::record::Record;
-use crate::keyspace::storage::table::SubTable;
+use crate::cold::SPILLED_BYTES_MIN;
+use crate::storage::bucket::{Bucket, RecordIndex};
+use crate::storage::record::Record;
+use crate::storage::table::SubTable;
 
 impl Bucket {
     /// § The key's content stays, so snapshots, moves and indexes need not hear of this.
-    pub(in crate::keyspace) fn replace_form(&mut self, index: RecordIndex, new: Record) {
+    pub(crate) fn replace_form(&mut self, index: RecordIndex, new: Record) {
         self.count_cold(index, u64::wrapping_sub);
         self.size.add(&new);
         let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
@@ -19,7 +19,8 @@ impl Bucket {
 
     /// For a detached bucket: copies the strings that could spill into one allocation, and lets go of the keyspace's.
     /// Separate copies would land in the gaps of the same pages.
-    pub(crate) fn gather_strings(&mut self) {
+    #[doc(hidden)]
+    pub fn gather_strings(&mut self) {
         let mut indices = Vec::new();
         for (table, reference) in self.tables.iter().enumerate() {
             indices.extend((0..reference.table.records().len()).map(|record| RecordIndex { table, record }));

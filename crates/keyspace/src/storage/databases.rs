@@ -1,6 +1,6 @@
 //! The numbered databases of a bucket. Database 0 is the bucket itself, and the others are nested in it.
 
-use crate::keyspace::storage::bucket::Bucket;
+use crate::storage::bucket::Bucket;
 
 /// Databases are numbered from 0 to 15.
 pub const DATABASE_COUNT: usize = 16;
@@ -45,7 +45,7 @@ impl Bucket {
         }
     }
 
-    pub(in crate::keyspace) fn for_each_database(&mut self, mut visit: impl FnMut(&mut Self)) {
+    pub(crate) fn for_each_database(&mut self, mut visit: impl FnMut(&mut Self)) {
         visit(self);
         self.others.iter_mut().flat_map(|others| others.iter_mut()).for_each(visit);
     }

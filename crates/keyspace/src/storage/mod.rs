@@ -22,6 +22,5 @@ pub use databases::DATABASE_COUNT;
 pub use prefetch::prefetch;
 pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
-pub(crate) use series_list::Signature;
-pub(crate) use table::ExportHolder;
-pub use table::{RECORDS_MAX, SubTable};
+pub use series_list::Signature;
+pub use table::{ExportHolder, RECORDS_MAX, SubTable};

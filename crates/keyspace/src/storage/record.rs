@@ -3,19 +3,19 @@
 //! A record takes 20 bytes in its sub-table. `body.rs` draws what it points to.
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
 use small_fixed_array::FixedArray;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::{Collection, MemberHasher};
-use crate::keyspace::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::body::{Big, Body, Content, FLAG_EDITED, Large, PACKED_BYTES_MAX, Traits, View};
-use crate::keyspace::storage::prefetch::prefetch;
-use crate::keyspace::storage::rope::{Patch, Piece, SharedValue};
-use crate::keyspace::storage::stub::Stub;
-use crate::keyspace::terms::Value;
-use crate::keyspace::tree::Packed;
+use crate::collection::{Collection, MemberHasher};
+use crate::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
+use crate::shape::Shape;
+use crate::storage::body::{Big, Body, Content, FLAG_EDITED, Large, PACKED_BYTES_MAX, Traits, View};
+use crate::storage::prefetch::prefetch;
+use crate::storage::rope::{Patch, Piece, SharedValue};
+use crate::storage::stub::Stub;
+use crate::terms::Value;
+use crate::tree::Packed;
 
 /// Room for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
@@ -61,7 +61,7 @@ impl Record {
     }
 
     /// Fetches the key, and the value with it if it is small.
-    pub(in crate::keyspace) fn warm(&self) {
+    pub(crate) fn warm(&self) {
         match &self.body {
             Body::Inline { bytes, .. } => prefetch(&**bytes, 2),
             Body::Large(large) => prefetch(&**large, 1),
@@ -70,7 +70,7 @@ impl Record {
     }
 
     /// False if a clone copies all of the record.
-    pub(in crate::keyspace) fn can_be_shared(&self) -> bool {
+    pub(crate) fn can_be_shared(&self) -> bool {
         matches!(self.body, Body::Large(_))
     }
 
@@ -115,7 +115,7 @@ impl Record {
     }
 
     /// The elements of a collection that lies inside the record, without the copy that [`Self::collection`] may make.
-    pub(in crate::keyspace) fn packed(&self) -> Option<(Shape, Packed<'_>)> {
+    pub(crate) fn packed(&self) -> Option<(Shape, Packed<'_>)> {
         let View::Flat(flat) = self.body.view() else { return None };
         let shape = Shape::of_flags(flat.flags);
         (shape != Shape::STRING).then(|| (shape, Packed::new(flat.value())))
@@ -183,7 +183,7 @@ impl Record {
     }
 
     /// The part of [`Self::memory_bytes`] that a clone allocates again.
-    pub(in crate::keyspace) fn clone_bytes(&self) -> usize {
+    pub(crate) fn clone_bytes(&self) -> usize {
         match (&self.body, self.body.view()) {
             (Body::Inline { bytes, .. }, _) => allocated(bytes.len().into()),
             (Body::Cold { stub, .. }, _) => Stub::memory_bytes(stub[0].head.len().into()),
@@ -257,7 +257,7 @@ impl Record {
         self.set_traits(Traits { expire_at, ..self.traits() });
     }
 
-    pub(in crate::keyspace) fn set_traits(&mut self, traits: Traits) {
+    pub(crate) fn set_traits(&mut self, traits: Traits) {
         if let Some(big) = self.body.big_mut() {
             big.traits = traits;
         } else if let Some(at) = traits.expire_at.filter(|_| traits.flags() == self.traits().flags())
@@ -306,7 +306,7 @@ impl Record {
     }
 
     /// Moves the record's allocations for defragmentation. False if the next step has to go on with this record.
-    pub(in crate::keyspace) fn relocate(&mut self, relocation: &mut Relocation, element: &mut ElementCursor) -> bool {
+    pub(crate) fn relocate(&mut self, relocation: &mut Relocation, element: &mut ElementCursor) -> bool {
         let large = match &mut self.body {
             Body::Inline { bytes, .. } => {
                 relocation.relocate(bytes, |bytes| span_of(&**bytes), |bytes| bytes.clone());
@@ -374,7 +374,7 @@ impl Discarded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::storage::body::{EXPIRY_BYTES, INLINE_BYTES_MAX};
+    use crate::storage::body::{EXPIRY_BYTES, INLINE_BYTES_MAX};
 
     fn record(value: &[u8], expire_at: Option<i64>) -> Record {
         Record::new(7, AccessMark::default(), b"key", Value::Slice(value), traits(expire_at, false))

@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::keyspace::memory::Relocation;
-use crate::keyspace::terms::Value;
+use crate::memory::Relocation;
+use crate::terms::Value;
 
 /// § Two of them are the most that is copied under a bucket's lock.
 pub const PIECE_BYTES: usize = 128 * 1024;
@@ -117,22 +117,22 @@ impl SharedValue {
         })
     }
 
-    pub(in crate::keyspace) fn is_zero(&self, range: Range<usize>) -> bool {
+    pub(crate) fn is_zero(&self, range: Range<usize>) -> bool {
         self.slices(range).all(|slice| ZEROS.starts_with(slice))
     }
 
     /// False if some piece is the shared one of zeros.
-    pub(in crate::keyspace) fn is_solid(&self) -> bool {
+    pub(crate) fn is_solid(&self) -> bool {
         self.slices(0..self.len()).all(|slice| slice.as_ptr() != ZEROS.as_ptr())
     }
 
     /// Whether `range` is the same memory in both. Shared memory is never changed in place, so the bytes are equal too.
-    pub(in crate::keyspace) fn shares(&self, other: &Self, range: Range<usize>) -> bool {
+    pub(crate) fn shares(&self, other: &Self, range: Range<usize>) -> bool {
         self.slices(range.clone()).zip(other.slices(range)).all(|(own, other)| std::ptr::eq(own, other))
     }
 
     /// The bytes, with this room to grow.
-    pub(in crate::keyspace) fn with_spare(bytes: Bytes, spare_bytes: usize) -> Self {
+    pub(crate) fn with_spare(bytes: Bytes, spare_bytes: usize) -> Self {
         if spare_bytes == 0 {
             return bytes.into();
         }
@@ -165,7 +165,7 @@ impl SharedValue {
     }
 
     /// Moves the value for defragmentation, unless it has more pieces than may be copied under the lock.
-    pub(in crate::keyspace) fn relocate(&mut self, relocation: &mut Relocation) {
+    pub(crate) fn relocate(&mut self, relocation: &mut Relocation) {
         let pieces = match &mut self.0 {
             Form::Whole(bytes) => return relocation.relocate_string(bytes),
             Form::Pieces(pieces) => relocation.relocate_arc(pieces),
@@ -183,7 +183,7 @@ impl SharedValue {
 
     /// Writes the patch, after a gap of zeros if it begins past the end. Returns the replaced pieces, for the caller to
     /// drop outside the lock.
-    pub(in crate::keyspace) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
+    pub(crate) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
         if let Form::Whole(bytes) = &self.0 {
             self.0 = Form::Pieces(Arc::new(cut(bytes)));
         }
@@ -192,7 +192,7 @@ impl SharedValue {
     }
 
     /// A copy of `bytes` in which whole pieces of zeros take no memory; `None` if there is no such piece.
-    pub(in crate::keyspace) fn sparse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn sparse(bytes: &[u8]) -> Option<Self> {
         let piece_of = |piece: &[u8]| {
             if piece == ZEROS { Piece::Slice(Bytes::from_static(&ZEROS)) } else { Piece::Own(Arc::new(piece.to_vec())) }
         };
@@ -202,7 +202,8 @@ impl SharedValue {
     }
 
     /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
-    pub(crate) fn edit_allocates(&self, offset: usize) -> bool {
+    #[doc(hidden)]
+    pub fn edit_allocates(&self, offset: usize) -> bool {
         let Form::Pieces(pieces) = &self.0 else { return true };
         let is_own =
             matches!(pieces.get(offset / PIECE_BYTES), Some(Piece::Own(bytes)) if Arc::strong_count(bytes) == 1);
@@ -210,7 +211,8 @@ impl SharedValue {
     }
 
     /// The piece that begins at `start`, which is zeros beyond the value's end; `None` if the value ends within it.
-    pub(crate) fn whole_piece(&self, start: usize) -> Option<Bytes> {
+    #[doc(hidden)]
+    pub fn whole_piece(&self, start: usize) -> Option<Bytes> {
         match self.len().saturating_sub(start) {
             0 => Some(Bytes::from_static(&ZEROS)),
             1..PIECE_BYTES => None,
@@ -247,12 +249,12 @@ impl<'a> Patch<'a> {
     }
 
     /// Writes the patch into a short value that lies in one run.
-    pub(in crate::keyspace) fn write_to_short(&self, value: &mut Vec<u8>) {
+    pub(crate) fn write_to_short(&self, value: &mut Vec<u8>) {
         overwrite(value, self.offset, self.bytes);
     }
 
     /// The value of a key that was not there.
-    pub(in crate::keyspace) fn into_value(self) -> Value<'a> {
+    pub(crate) fn into_value(self) -> Value<'a> {
         if self.offset == 0 && self.whole.is_empty() {
             return Value::Slice(self.bytes);
         }

@@ -9,23 +9,23 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use crate::keyspace::entry::Entry;
-use crate::keyspace::murmur::murmur_hash_64a;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::storage::bucket::Bucket;
-use crate::keyspace::storage::record::Record;
-use crate::keyspace::types::time_series::TimeSeries;
+use crate::entry::Entry;
+use crate::murmur::murmur_hash_64a;
+use crate::shape::ValueType;
+use crate::storage::bucket::Bucket;
+use crate::storage::record::Record;
+use crate::types::time_series::TimeSeries;
 
 /// One step of a walk visits so many key hashes, which bounds the time for which it holds the bucket's lock.
 const STEP_COUNT_MAX: usize = 256;
 const BITS_PER_LABEL: u32 = 3;
 
 /// Series whose keys have the same hash share an entry.
-pub(in crate::keyspace) type SeriesList = BTreeMap<u32, OnceLock<Signature>>;
+pub(crate) type SeriesList = BTreeMap<u32, OnceLock<Signature>>;
 
 /// A Bloom filter of labels with their values. With ten labels, about one test in a hundred is a false positive.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Signature([u64; 2]);
+pub struct Signature([u64; 2]);
 
 impl Signature {
     pub fn of_label(name: &[u8], value: &[u8]) -> Self {
@@ -53,23 +53,25 @@ impl Record {
 }
 
 impl Bucket {
-    pub(in crate::keyspace) fn has_series(&self) -> bool {
+    pub(crate) fn has_series(&self) -> bool {
         self.series.is_some()
     }
 
     /// A clone of the key's time series, due or not.
-    pub(in crate::keyspace) fn stored_series(&self, key: &[u8]) -> Option<TimeSeries> {
+    pub(crate) fn stored_series(&self, key: &[u8]) -> Option<TimeSeries> {
         TimeSeries::of_entry(Entry::new(self.record(self.find(self.hash(key), key).ok()?), self))
     }
 
     /// § To be called when the labels of an existing series are changed in place.
-    pub(crate) fn note_new_labels(&mut self, key: &[u8]) {
+    #[doc(hidden)]
+    pub fn note_new_labels(&mut self, key: &[u8]) {
         self.relist(self.hash(key));
     }
 
     /// Takes one step through the series, due or not, from the key hash `from` on. `visit` sees those whose signatures
     /// `is_candidate` accepts. Returns where the next step begins. § The bucket must be owned.
-    pub(crate) fn walk_series(
+    #[doc(hidden)]
+    pub fn walk_series(
         &self,
         from: u32,
         is_candidate: impl Fn(Signature) -> bool,

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use bytes::Bytes;
 use small_fixed_array::FixedArray;
 
-use crate::keyspace::cold::{Fetch, Place, SPILLED_BYTES_MAX, SPILLED_KEY_BYTES_MAX, Urgency};
-use crate::keyspace::memory::allocated;
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::body::{Big, Body, Content, Large, Traits, View};
-use crate::keyspace::storage::record::{PLACE_BYTES, Record};
-use crate::keyspace::storage::rope::SharedValue;
-use crate::keyspace::terms::Value;
+use crate::cold::{Fetch, Place, SPILLED_BYTES_MAX, SPILLED_KEY_BYTES_MAX, Urgency};
+use crate::memory::allocated;
+use crate::shape::Shape;
+use crate::storage::body::{Big, Body, Content, Large, Traits, View};
+use crate::storage::record::{PLACE_BYTES, Record};
+use crate::storage::rope::SharedValue;
+use crate::terms::Value;
 
 /// Set in `Stub::read_period` once the string has been read.
 const WAS_READ: u16 = 1 << 15;
@@ -53,12 +53,12 @@ impl Place {
 impl Record {
     /// `None` unless this is a stub.
     #[inline]
-    pub(in crate::keyspace) fn place(&self) -> Option<&Place> {
+    pub(crate) fn place(&self) -> Option<&Place> {
         if let Body::Cold { stub, .. } = &self.body { Some(&stub[0].place) } else { None }
     }
 
     /// False for a stub, and for a string with zeros that take no memory.
-    pub(in crate::keyspace) fn can_spill(&self, bytes_min: usize) -> bool {
+    pub(crate) fn can_spill(&self, bytes_min: usize) -> bool {
         self.place().is_none()
             && self.shape() == Shape::STRING
             && (bytes_min..=SPILLED_BYTES_MAX).contains(&self.value_len())
@@ -67,18 +67,18 @@ impl Record {
     }
 
     /// How much less memory the string takes as a stub.
-    pub(in crate::keyspace) fn saved_bytes(&self) -> u64 {
+    pub(crate) fn saved_bytes(&self) -> u64 {
         let stub_bytes = PLACE_BYTES + Stub::memory_bytes(self.key().len() + self.traits().expiry_bytes());
         self.memory_bytes().saturating_sub(stub_bytes).max(1) as u64
     }
 
     /// The stub of this string, or this stub with another place.
-    pub(in crate::keyspace) fn cooled(&self, place: Place) -> Self {
+    pub(crate) fn cooled(&self, place: Place) -> Self {
         Self { body: self.cold_body(place, self.traits()), hash: self.hash, mark: self.mark.clone() }
     }
 
     /// This stub with its string.
-    pub(in crate::keyspace) fn warmed(&self, value: Bytes) -> Self {
+    pub(crate) fn warmed(&self, value: Bytes) -> Self {
         let (traits, spare_bytes) = (self.traits(), self.spare_bytes());
         let body = Body::flat(self.key(), &Value::Slice(&value), traits).unwrap_or_else(|| {
             let content = Content::String(SharedValue::with_spare(value, spare_bytes as usize));
@@ -94,7 +94,7 @@ impl Record {
     }
 
     /// Whether this record is known to hold the string of `other`, without a read or a long comparison.
-    pub(in crate::keyspace) fn has_string_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_string_of(&self, other: &Self) -> bool {
         if self.place().is_some() || other.place().is_some() {
             return self.place() == other.place();
         }
@@ -107,7 +107,7 @@ impl Record {
     }
 
     /// Notes a read of a stub. True if the last read was in this period or the one before.
-    pub(in crate::keyspace) fn is_read_again(&self, period: u16) -> bool {
+    pub(crate) fn is_read_again(&self, period: u16) -> bool {
         let Body::Cold { stub, .. } = &self.body else { return false };
         let last = stub[0].read_period.swap(period | WAS_READ, Relaxed);
         last == period | WAS_READ || last == period.wrapping_sub(1) | WAS_READ

@@ -6,10 +6,11 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::keyspace::memory::allocated;
-use crate::keyspace::storage::bucket::Context;
-use crate::keyspace::storage::record::Record;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::memory::allocated;
+use crate::storage::bucket::Context;
+use crate::storage::record::Record;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
@@ -29,7 +30,7 @@ pub struct SubTable {
 }
 
 /// Holds exports for long, and so answers for the copies that they cause. A move implements this from a higher layer.
-pub(crate) trait ExportHolder: Send + Sync {
+pub trait ExportHolder: Send + Sync {
     /// Called under the bucket's write lock.
     fn note_copy(&self, key_slot: KeySlot, bytes: usize);
 }
@@ -51,17 +52,13 @@ pub struct HashRange {
 
 impl SubTable {
     /// The records must be in ascending order of hash.
-    pub(in crate::keyspace) fn of_records(records: Vec<Record>) -> Self {
+    pub(crate) fn of_records(records: Vec<Record>) -> Self {
         Self { records, changes: None }
     }
 
     /// Copy-on-write: an export may hold it.
     #[inline]
-    pub(in crate::keyspace) fn make_mut<'a>(
-        table: &'a mut Arc<Self>,
-        context: &Context,
-        key_slot: KeySlot,
-    ) -> &'a mut Self {
+    pub(crate) fn make_mut<'a>(table: &'a mut Arc<Self>, context: &Context, key_slot: KeySlot) -> &'a mut Self {
         if Arc::strong_count(table) > 1 {
             *table = Self::copy(table, context, key_slot);
         }
@@ -79,7 +76,7 @@ impl SubTable {
     }
 
     /// Hashes of all records that may differ from those of `older`, in no order and maybe twice; `None` if any may.
-    pub(in crate::keyspace) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
+    pub(crate) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
         let changes = self.changes.as_ref()?;
         (changes.original.as_ptr() == Arc::as_ptr(older)).then_some(&changes.hashes)
     }
@@ -97,11 +94,11 @@ impl SubTable {
     }
 
     /// § The caller changes only addresses, so nothing is noted as changed.
-    pub(in crate::keyspace) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
+    pub(crate) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
         &mut self.records
     }
 
-    pub(in crate::keyspace) fn into_records(self) -> Vec<Record> {
+    pub(crate) fn into_records(self) -> Vec<Record> {
         self.records
     }
 
@@ -113,13 +110,13 @@ impl SubTable {
         self.records.is_empty()
     }
 
-    pub(in crate::keyspace) fn get_mut(&mut self, index: usize) -> &mut Record {
+    pub(crate) fn get_mut(&mut self, index: usize) -> &mut Record {
         self.note_change(index);
         &mut self.records[index]
     }
 
     /// Index of the key's record, or where it belongs.
-    pub(in crate::keyspace) fn find(&self, range: HashRange, hash: u32, key: &[u8]) -> Result<usize, usize> {
+    pub(crate) fn find(&self, range: HashRange, hash: u32, key: &[u8]) -> Result<usize, usize> {
         let mut index = self.lower_bound(range, hash);
         while let Some(record) = self.records.get(index)
             && record.hash == hash
@@ -140,12 +137,12 @@ impl SubTable {
     }
 
     /// The records around where the hash should be.
-    pub(in crate::keyspace) fn near(&self, range: HashRange, hash: u32) -> &[Record] {
+    pub(crate) fn near(&self, range: HashRange, hash: u32) -> &[Record] {
         &self.records[self.guess(range, hash).saturating_sub(2)..]
     }
 
     /// Index of the first record whose hash is at least `hash`.
-    pub(in crate::keyspace) fn lower_bound(&self, range: HashRange, hash: u32) -> usize {
+    pub(crate) fn lower_bound(&self, range: HashRange, hash: u32) -> usize {
         let mut index = self.guess(range, hash);
         while index > 0 && self.records[index - 1].hash >= hash {
             index -= 1;
@@ -156,7 +153,7 @@ impl SubTable {
         index
     }
 
-    pub(in crate::keyspace) fn insert(&mut self, index: usize, record: Record) {
+    pub(crate) fn insert(&mut self, index: usize, record: Record) {
         if self.records.len() == self.records.capacity() {
             // As many records as the next size class holds.
             let places = allocated((self.records.len() + 2) * size_of::<Record>()) / size_of::<Record>();
@@ -166,7 +163,7 @@ impl SubTable {
         self.note_change(index);
     }
 
-    pub(in crate::keyspace) fn remove(&mut self, index: usize) -> Record {
+    pub(crate) fn remove(&mut self, index: usize) -> Record {
         self.note_change(index);
         let record = self.records.remove(index);
         if self.records.len() < self.records.capacity() / 2 {
@@ -176,7 +173,7 @@ impl SubTable {
     }
 
     /// The upper half of an overfull table, cut between two different hashes; `None` when there is no such place.
-    pub(in crate::keyspace) fn split(&mut self) -> Option<Self> {
+    pub(crate) fn split(&mut self) -> Option<Self> {
         let middle = self.records.len() / 2;
         let hash = self.records[middle].hash;
         let mut cut = self.records.partition_point(|record| record.hash < hash);
@@ -193,13 +190,13 @@ impl SubTable {
         Some(Self { records, changes: None })
     }
 
-    pub(in crate::keyspace) fn append(&mut self, mut upper: Self) {
+    pub(crate) fn append(&mut self, mut upper: Self) {
         self.records.append(&mut upper.records);
         self.changes = None;
     }
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.
-    pub(in crate::keyspace) fn next_expiry(&self) -> i64 {
+    pub(crate) fn next_expiry(&self) -> i64 {
         self.records.iter().filter_map(Record::next_expiry).map(|at| at.0).min().unwrap_or(i64::MAX)
     }
 }

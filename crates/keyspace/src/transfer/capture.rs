@@ -15,14 +15,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 
-use crate::keyspace::storage::{Bucket, Record, SCANNED, SubTable};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Position, SlotState};
-use crate::keyspace::transfer::export::BucketExport;
-use crate::planted::{self, Bug};
-use crate::slot::{KeySlot, SlotSet};
+use crate::storage::{Bucket, Record, SCANNED, SubTable};
+use crate::store::Keyspace;
+use crate::terms::{Position, SlotState};
+use crate::transfer::export::BucketExport;
 
 /// A step ends with the record that reaches this many bytes.
 const STEP_BYTES: usize = 256 << 10;
@@ -42,7 +42,7 @@ pub struct SnapshotCapture<'a> {
 
 /// A capture that borrows nothing. § It goes on saving records until it is resumed and dropped.
 #[derive(Debug)]
-pub(crate) struct ParkedCapture(u64);
+pub struct ParkedCapture(u64);
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -58,7 +58,7 @@ struct Progress {
 
 /// A database of a bucket, as of the position at which its capture began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::keyspace) struct Origin {
+pub(crate) struct Origin {
     pub key_slot: KeySlot,
     pub database: u8,
     pub position: Position,
@@ -94,7 +94,8 @@ impl Keyspace {
         SnapshotCapture { keyspace: self, id }
     }
 
-    pub(crate) fn resume_capture(&self, parked: ParkedCapture) -> SnapshotCapture<'_> {
+    #[doc(hidden)]
+    pub fn resume_capture(&self, parked: ParkedCapture) -> SnapshotCapture<'_> {
         SnapshotCapture { keyspace: self, id: parked.0 }
     }
 
@@ -104,7 +105,8 @@ impl Keyspace {
     }
 
     /// Like [`Self::begin_snapshot_of_now`], for only the keys of `slots`.
-    pub(crate) fn begin_capture_of_keys(&self, slots: SlotSet) -> SnapshotCapture<'_> {
+    #[doc(hidden)]
+    pub fn begin_capture_of_keys(&self, slots: SlotSet) -> SnapshotCapture<'_> {
         self.begin_now(&|bucket| slots.contains(bucket.key_slot.slot()) && !bucket.databases().all(Bucket::is_empty))
     }
 
@@ -127,7 +129,7 @@ impl Keyspace {
 
 impl Captures {
     /// To be called with the write locks of all the op's buckets, before its first change.
-    pub(in crate::keyspace) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
+    pub(crate) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
         for progress in self.0.lock().values_mut() {
             if buckets.clone().any(|bucket| progress.has_begun(bucket)) && !planted::is(Bug::JointOpSkipsCapture) {
                 buckets.clone().for_each(|bucket| progress.begin(bucket));
@@ -139,7 +141,7 @@ impl Captures {
 impl Bucket {
     /// § To be called before this database's tables are dropped or swapped.
     #[inline]
-    pub(in crate::keyspace) fn before_losing_tables(&mut self) {
+    pub(crate) fn before_losing_tables(&mut self) {
         if *self.hooks.get_mut() & SCANNED != 0 {
             self.hand_over_tables();
         }
@@ -147,7 +149,7 @@ impl Bucket {
 
     /// § To be called before a record with this hash is inserted, changed or removed in a scanned database.
     #[cold]
-    pub(in crate::keyspace) fn save_records(&self, hash: u32) {
+    pub(crate) fn save_records(&self, hash: u32) {
         let mut is_scanned = false;
         for Progress { scans, saved, saved_bytes, .. } in self.context.captures.0.lock().values_mut() {
             let Some(scan) = scans.get_mut(&(self.key_slot, self.database)).filter(|scan| scan.tables.is_none()) else {
@@ -192,11 +194,13 @@ impl SnapshotCapture<'_> {
     }
 
     /// An upper bound on the memory that only this capture keeps alive.
-    pub(crate) fn kept_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn kept_bytes(&self) -> u64 {
         self.progress(|progress| progress.saved_bytes as u64 + progress.table_bytes)
     }
 
-    pub(crate) fn park(self) -> ParkedCapture {
+    #[doc(hidden)]
+    pub fn park(self) -> ParkedCapture {
         ParkedCapture(std::mem::ManuallyDrop::new(self).id)
     }
 

@@ -1,10 +1,11 @@
 //! Snapshots that are captured between seeded random writes.
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
+
 use super::*;
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::dice::Dice;
-use crate::keyspace::terms::{Applied, Value};
+use crate::dice::Dice;
+use crate::terms::{Applied, Value};
 
 const TAGS: [&str; 3] = ["b", "c", "a"];
 const DATABASES: [u8; 3] = [0, 1, 7];

@@ -19,15 +19,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
 
-use crate::clock::Timestamp;
-use crate::collections::CollectTree;
-use crate::keyspace::cold::{FETCHED_BYTES_AT_ONCE, Place};
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SubTable};
-use crate::keyspace::terms::Value;
-use crate::keyspace::transfer::export::{BucketExport, FLAG_PART};
-use crate::keyspace::transfer::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
+use crate::cold::{FETCHED_BYTES_AT_ONCE, Place};
+use crate::shape::Shape;
+use crate::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SubTable};
+use crate::terms::Value;
+use crate::transfer::export::{BucketExport, FLAG_PART};
+use crate::transfer::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
 
 pub const FLAG_REMOVED: u8 = 4;
 /// The database lies above the key's length.
@@ -145,7 +145,8 @@ impl Delta {
     }
 
     /// After [`Encoded::Cold`]: the next cold strings, which [`Self::supply`] must be given.
-    pub(crate) fn next_places(&mut self) -> Vec<Place> {
+    #[doc(hidden)]
+    pub fn next_places(&mut self) -> Vec<Place> {
         let (mut places, mut bytes, mut seen, mut looks) = (Vec::new(), 0, 0, 0);
         loop {
             for place in self.found.range(seen..).filter_map(|change| self.place_of(*change)) {
@@ -162,7 +163,8 @@ impl Delta {
         }
     }
 
-    pub(crate) fn supply(&mut self, strings: Vec<Bytes>) {
+    #[doc(hidden)]
+    pub fn supply(&mut self, strings: Vec<Bytes>) {
         self.fetched = strings.into();
     }
 

@@ -1,15 +1,16 @@
 //! A keyspace that takes in every delta of another one holds the same, whatever happens between them.
 
-use crate::clock::Timestamp;
-use crate::hash_secret::HashSecret;
-use crate::keyspace::entry::Lookup;
-use crate::keyspace::storage::{PIECE_BYTES, Patch};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Position, SlotState, Time, Value};
-use crate::keyspace::transfer::delta::{Delta, Encoded};
-use crate::keyspace::transfer::export::BucketExport;
-use crate::random::simulated::Chance;
-use crate::slot::{KeySlot, Slot};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::hash_secret::HashSecret;
+use kvorum_runtime::random::simulated::Chance;
+
+use crate::entry::Lookup;
+use crate::storage::{PIECE_BYTES, Patch};
+use crate::store::Keyspace;
+use crate::terms::{Position, SlotState, Time, Value};
+use crate::transfer::delta::{Delta, Encoded};
+use crate::transfer::export::BucketExport;
 
 /// Two ends of a move of one slot.
 struct Pair {
@@ -35,10 +36,10 @@ impl Pair {
         Self { source, target, slot, key_slot, index: 0, sent: None, used_since: None, page_bytes_most: PAGE_BYTES }
     }
 
-    fn write(&mut self, change: impl FnOnce(&mut crate::keyspace::Bucket)) {
+    fn write(&mut self, change: impl FnOnce(&mut crate::Bucket)) {
         self.index += 1;
         let position = Position { index: self.index, op: 0 };
-        assert!(matches!(self.source.apply(self.key_slot, position, change), crate::keyspace::Applied::Done(())));
+        assert!(matches!(self.source.apply(self.key_slot, position, change), crate::Applied::Done(())));
     }
 
     /// One pass; bytes sent.
@@ -90,7 +91,7 @@ fn passes_over_a_bucket_that_changes_end_with_the_same_data() {
             });
         }
         if round % 7 == 6 {
-            pair.write(crate::keyspace::Bucket::clear);
+            pair.write(crate::Bucket::clear);
         }
         pair.pass();
         pair.check();
@@ -156,9 +157,9 @@ fn a_large_value_comes_in_parts_and_again_only_where_it_was_edited() {
     assert!(pair.pass() > 3_000_000);
     pair.check();
     let encoding = |keyspace: &Keyspace, pair: &Pair| {
-        let time = crate::keyspace::Time::new(Timestamp(0), Timestamp(0));
+        let time = crate::Time::new(Timestamp(0), Timestamp(0));
         keyspace.read(pair.key_slot, |bucket| match bucket.get(&key(1), time) {
-            crate::keyspace::Lookup::Hit(entry) => entry.encoding(),
+            crate::Lookup::Hit(entry) => entry.encoding(),
             other => panic!("{other:?}"),
         })
     };
@@ -189,7 +190,7 @@ fn a_page_is_skipped_by_a_bucket_that_holds_it_already() {
     let mut pair = Pair::new();
     pair.write(|bucket| bucket.insert(&key(1), Value::Slice(b"old"), None));
     pair.pass();
-    let at = pair.target.read(pair.key_slot, crate::keyspace::Bucket::position);
+    let at = pair.target.read(pair.key_slot, crate::Bucket::position);
     let mut page = Vec::new();
     let empty = Keyspace::new(HashSecret([1; 4])).export(pair.key_slot);
     assert_eq!(Delta::new(pair.sent.clone(), empty).encode_into(&mut page, PAGE_BYTES), Encoded::All);
@@ -198,7 +199,7 @@ fn a_page_is_skipped_by_a_bucket_that_holds_it_already() {
     pair.target.stage(pair.slot, Position { index: at.index, op: at.op + 1 }, &page).unwrap();
     assert_eq!(pair.target.slot_size(pair.slot).0, 0);
     pair.target.clear_slot(pair.slot, at);
-    assert_eq!(pair.target.read(pair.key_slot, crate::keyspace::Bucket::position).op, at.op + 1);
+    assert_eq!(pair.target.read(pair.key_slot, crate::Bucket::position).op, at.op + 1);
 }
 
 #[test]

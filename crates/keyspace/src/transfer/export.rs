@@ -15,14 +15,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::{self, Bucket, Record, SharedValue, SubTable};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Position, SlotState, Value};
-use crate::keyspace::transfer::capture::Origin;
-use crate::keyspace::transfer::splice::Splices;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::collection::MemberHasher;
+use crate::shape::Shape;
+use crate::storage::{self, Bucket, Record, SharedValue, SubTable};
+use crate::store::Keyspace;
+use crate::terms::{Position, SlotState, Value};
+use crate::transfer::capture::Origin;
+use crate::transfer::splice::Splices;
 
 /// A piece ends with the record that reaches this.
 const PIECE_BYTES: usize = 192 * 1024;
@@ -58,7 +59,7 @@ impl Keyspace {
 }
 
 impl BucketExport {
-    pub(in crate::keyspace) fn of(bucket: &Bucket) -> Self {
+    pub(crate) fn of(bucket: &Bucket) -> Self {
         let tables_of = |bucket: &Bucket| bucket.tables.iter().map(|reference| reference.table.clone()).collect();
         Self {
             key_slot: bucket.key_slot,
@@ -75,7 +76,7 @@ impl BucketExport {
     }
 
     /// Some of the records of one database.
-    pub(in crate::keyspace) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
+    pub(crate) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
         let Origin { key_slot, database, position, state } = origin;
         let databases = vec![(database, table.into_iter().collect())];
         Self {
@@ -93,7 +94,8 @@ impl BucketExport {
     }
 
     /// Encodes in the format of this feature level, instead of one that every release reads.
-    pub(crate) fn at_level(self, level: u16) -> Self {
+    #[doc(hidden)]
+    pub fn at_level(self, level: u16) -> Self {
         Self { string_offset: (level >= STRING_PARTS_LEVEL).then_some(0), ..self }
     }
 
@@ -119,18 +121,18 @@ impl BucketExport {
         self.databases.iter().flat_map(|(_, tables)| tables).map(|table| table.len()).sum()
     }
 
-    pub(in crate::keyspace) fn tables_of(&self, database: u8) -> &[Arc<SubTable>] {
+    pub(crate) fn tables_of(&self, database: u8) -> &[Arc<SubTable>] {
         self.databases.iter().find(|(number, _)| *number == database).map_or(&[], |(_, tables)| tables)
     }
 
     /// All records, each with its database.
-    pub(in crate::keyspace) fn records(&self) -> impl Iterator<Item = (u8, &Record)> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = (u8, &Record)> {
         self.databases.iter().flat_map(|(number, tables)| {
             tables.iter().flat_map(|table| table.records()).map(move |record| (*number, record))
         })
     }
 
-    pub(in crate::keyspace) fn member_hasher(&self) -> MemberHasher {
+    pub(crate) fn member_hasher(&self) -> MemberHasher {
         self.hasher
     }
 
@@ -165,7 +167,7 @@ fn long_string(record: &Record) -> Option<SharedValue> {
 }
 
 /// A piece that is being written.
-pub(in crate::keyspace) struct Piece<'a> {
+pub(crate) struct Piece<'a> {
     out: &'a mut Vec<u8>,
     /// Where its records begin in `out`, behind their count.
     start: usize,

@@ -3,15 +3,16 @@
 //! An image shares its memory with the keyspace. While it lives, writers copy the sub-tables and tree nodes that they
 //! change, so it costs memory only for what has changed since.
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::entry::AnyValue;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::storage::{Bucket, Record};
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::transfer::export::BucketExport;
-use crate::keyspace::transfer::read_ahead::ReadAhead;
-use crate::slot::{Slot, SlotSet};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::collection::MemberHasher;
+use crate::entry::AnyValue;
+use crate::shape::ValueType;
+use crate::storage::{Bucket, Record};
+use crate::store::Keyspace;
+use crate::transfer::export::BucketExport;
+use crate::transfer::read_ahead::ReadAhead;
 
 #[derive(Debug, Default)]
 pub struct Image {
@@ -81,7 +82,8 @@ impl ImageKey<'_> {
 
 impl BucketExport {
     /// The keys that are not due at `stamp`.
-    pub(crate) fn live_keys(&self, stamp: Timestamp) -> impl Iterator<Item = ImageKey<'_>> {
+    #[doc(hidden)]
+    pub fn live_keys(&self, stamp: Timestamp) -> impl Iterator<Item = ImageKey<'_>> {
         let live = self.records().filter(move |(_, record)| record.gone_at().is_none_or(|at| at > stamp));
         live.map(|(database, record)| ImageKey { database, record, hasher: self.member_hasher() })
     }

@@ -2,15 +2,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::keyspace::memory::AccessMark;
-use crate::keyspace::shape::Shape;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::Position;
-use crate::keyspace::transfer::delta::FLAG_REMOVED;
-use crate::keyspace::transfer::export::FLAG_PART;
-use crate::keyspace::transfer::reader::{Cursor, ImportError};
-use crate::keyspace::transfer::restore::{Fields, Restored};
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::memory::AccessMark;
+use crate::shape::Shape;
+use crate::store::Keyspace;
+use crate::terms::Position;
+use crate::transfer::delta::FLAG_REMOVED;
+use crate::transfer::export::FLAG_PART;
+use crate::transfer::reader::{Cursor, ImportError};
+use crate::transfer::restore::{Fields, Restored};
 
 /// No command makes a longer string.
 const STRING_BYTES_MAX: u64 = 512 << 20;
@@ -23,7 +24,8 @@ impl Keyspace {
     }
 
     /// Also returns the memory that the piece has added. The keyspace's own count leaves absent buckets out.
-    pub(crate) fn import_counted(&self, piece: &[u8]) -> Result<u64, ImportError> {
+    #[doc(hidden)]
+    pub fn import_counted(&self, piece: &[u8]) -> Result<u64, ImportError> {
         let mut bytes = Cursor(piece);
         let number = u16::from_le_bytes(bytes.array()?);
         let key_slot = KeySlot::new(number).ok_or(ImportError::KeySlot(number))?;

@@ -22,11 +22,10 @@ mod shape_tests;
 mod splice;
 mod stage;
 
-pub(crate) use capture::ParkedCapture;
-pub use capture::{Captures, SnapshotCapture};
+pub use capture::{Captures, ParkedCapture, SnapshotCapture};
 pub use delta::{Delta, Encoded};
 pub use export::BucketExport;
 pub use image::{Image, ImageKey};
-pub(crate) use read_ahead::ReadAhead;
+pub use read_ahead::ReadAhead;
 pub use reader::ImportError;
 pub use restore::Restored;

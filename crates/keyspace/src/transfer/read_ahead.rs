@@ -5,17 +5,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::keyspace::cold::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
-use crate::keyspace::storage::{Record, SubTable};
-use crate::keyspace::transfer::capture::Origin;
-use crate::keyspace::transfer::export::BucketExport;
+use crate::cold::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use crate::storage::{Record, SubTable};
+use crate::transfer::capture::Origin;
+use crate::transfer::export::BucketExport;
 
 /// Writers copy the sub-tables that waiting exports share, so only so many keys wait.
 const KEYS_AHEAD_MAX: usize = 4096;
 
 /// Exports without stubs, in their order.
 #[derive(Debug, Default)]
-pub(crate) struct ReadAhead {
+pub struct ReadAhead {
     hot: VecDeque<BucketExport>,
     /// The rest of an export that was too large for one batch.
     parts: VecDeque<BucketExport>,

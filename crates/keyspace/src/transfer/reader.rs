@@ -1,7 +1,8 @@
 //! Reading the bytes of a snapshot's piece or a move's page. Damaged bytes give errors, never panics.
 
-use crate::keyspace::shape::Shape;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::shape::Shape;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ImportError {

@@ -1,14 +1,15 @@
 //! What a snapshot's record or a move's change does to a bucket. `import.rs` and `stage.rs` read the two formats.
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::Collection;
-use crate::keyspace::memory::AccessMark;
-use crate::keyspace::shape::Shape;
-use crate::keyspace::storage::{Bucket, Context, FLAG_EXPIRES, Patch, Record, SharedValue, Traits};
-use crate::keyspace::terms::Value;
-use crate::keyspace::transfer::export::FLAG_PART;
-use crate::keyspace::transfer::reader::{Cursor, ImportError};
-use crate::keyspace::transfer::splice::Splice;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::collection::Collection;
+use crate::memory::AccessMark;
+use crate::shape::Shape;
+use crate::storage::{Bucket, Context, FLAG_EXPIRES, Patch, Record, SharedValue, Traits};
+use crate::terms::Value;
+use crate::transfer::export::FLAG_PART;
+use crate::transfer::reader::{Cursor, ImportError};
+use crate::transfer::splice::Splice;
 
 /// The fields that both formats have before a key.
 pub struct Fields {

@@ -1,9 +1,10 @@
 //! Values of further shapes (`keyspace/shape.rs`) in snapshots and moves.
 
-use crate::clock::Timestamp;
-use crate::keyspace::shape::Shape;
-use crate::keyspace::*;
-use crate::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::shape::Shape;
+use crate::*;
 
 const FURTHER_TYPES: [ValueType; 6] = [
     ValueType::Cuckoo,

@@ -13,9 +13,9 @@
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
-use crate::keyspace::collection::{Collection, PARTS_MAX};
-use crate::keyspace::transfer::reader::{Cursor, ImportError};
-use crate::keyspace::tree::{ChangedRun, Tree};
+use crate::collection::{Collection, PARTS_MAX};
+use crate::transfer::reader::{Cursor, ImportError};
+use crate::tree::{ChangedRun, Tree};
 
 const EXTENSION: u8 = 128;
 /// Comparing an element takes about as long as copying this many bytes, beside the element's own.

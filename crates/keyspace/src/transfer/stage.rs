@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::keyspace::memory::AccessMark;
-use crate::keyspace::storage::FLAG_EXPIRES;
-use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::Position;
-use crate::keyspace::transfer::delta::{DATABASE_SHIFT, FLAG_REMOVED};
-use crate::keyspace::transfer::reader::{Cursor, ImportError};
-use crate::keyspace::transfer::restore::{Fields, Restored};
-use crate::slot::{KeySlot, Slot};
+use kvorum_protocol::slot::{KeySlot, Slot};
+
+use crate::memory::AccessMark;
+use crate::storage::FLAG_EXPIRES;
+use crate::store::Keyspace;
+use crate::terms::Position;
+use crate::transfer::delta::{DATABASE_SHIFT, FLAG_REMOVED};
+use crate::transfer::reader::{Cursor, ImportError};
+use crate::transfer::restore::{Fields, Restored};
 
 /// Longest string: Redis's proto-max-bulk-len.
 const VALUE_BYTES_MAX: usize = 512 << 20;
@@ -38,7 +39,8 @@ impl Keyspace {
     }
 
     /// The keys whose strings the page writes into.
-    pub(crate) fn patched_keys<'a>(&self, slot: Slot, page: &'a [u8]) -> Vec<&'a [u8]> {
+    #[doc(hidden)]
+    pub fn patched_keys<'a>(&self, slot: Slot, page: &'a [u8]) -> Vec<&'a [u8]> {
         let key_of = |(_, change)| {
             let Restored::StringPart { key, patch, .. } = change else { return None };
             (patch.end() > 0).then_some(key)

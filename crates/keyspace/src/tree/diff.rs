@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::collections::CollectTree;
-use crate::keyspace::tree::node::{Node, Tree};
+use kvorum_runtime::collections::CollectTree;
+
+use crate::tree::node::{Node, Tree};
 
 /// Ranks of the older tree that may have become those ranks of the newer. Between runs the trees are equal.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::keyspace::tree::node::Tree;
+use crate::tree::node::Tree;
 
 /// The elements of a range of ranks. Skipping with `nth` or `nth_back` takes O(log n).
 #[derive(Debug, Clone)]

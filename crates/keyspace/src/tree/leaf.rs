@@ -12,8 +12,8 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::keyspace::memory::{ARC_BYTES, allocated};
-use crate::keyspace::storage::prefetch;
+use crate::memory::{ARC_BYTES, allocated};
+use crate::storage::prefetch;
 
 /// Without the head. With its reference counts, a full leaf takes one allocation of 4 KiB.
 pub const LEAF_BYTES_MAX: usize = 4096 - ARC_BYTES - FIELD_BYTES;
@@ -24,7 +24,7 @@ const FIELD_BYTES: usize = 2;
 const GUESS_MARGIN: usize = 4;
 
 #[derive(Debug, Clone)]
-pub struct Leaf(pub(in crate::keyspace) Arc<[u8]>);
+pub struct Leaf(pub(crate) Arc<[u8]>);
 
 /// A leaf's elements, for reading.
 #[derive(Debug, Clone, Copy)]

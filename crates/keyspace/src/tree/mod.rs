@@ -18,6 +18,6 @@ mod write;
 
 pub use diff::ChangedRun;
 pub use iter::Elements;
-pub(in crate::keyspace) use leaf::{Leaf, Packed};
+pub(crate) use leaf::{Leaf, Packed};
 pub use node::Tree;
 pub(crate) use search::Path;

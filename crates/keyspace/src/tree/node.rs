@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::keyspace::memory::{ARC_BYTES, allocated};
-use crate::keyspace::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
+use crate::memory::{ARC_BYTES, allocated};
+use crate::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
 
 /// Handling an element takes about as long as copying this many bytes, beside the element's own.
 const ELEMENT_WORK_BYTES: usize = 64;
@@ -55,12 +55,14 @@ impl Tree {
     }
 
     /// No element of any tree is longer than this.
-    pub(crate) fn any_element_bytes_max() -> usize {
+    #[doc(hidden)]
+    pub fn any_element_bytes_max() -> usize {
         LONGEST_BYTES.load(Relaxed)
     }
 
     /// The length of the longest element, or `least` if that is more. `least` must be at least a leaf's size.
-    pub(crate) fn longest_bytes(&self, least: usize) -> usize {
+    #[doc(hidden)]
+    pub fn longest_bytes(&self, least: usize) -> usize {
         match &self.node {
             Node::Single(element) => element.len().max(least),
             Node::Inner(children) if self.memory_bytes > least => {
@@ -105,19 +107,19 @@ impl Tree {
     }
 
     /// The tree's only leaf, for storing it as a record's body.
-    pub(in crate::keyspace) fn sole_leaf(&self) -> Option<&Leaf> {
+    pub(crate) fn sole_leaf(&self) -> Option<&Leaf> {
         match &self.node {
             Node::Leaf(leaf) => Some(leaf),
             Node::Empty | Node::Single(_) | Node::Inner(_) => None,
         }
     }
 
-    pub(in crate::keyspace) fn of_leaf(leaf: Leaf) -> Self {
+    pub(crate) fn of_leaf(leaf: Leaf) -> Self {
         Self::of_node(Node::Leaf(leaf))
     }
 
     /// Whether the two are the same memory, and therefore equal.
-    pub(in crate::keyspace) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.address() == other.address()
     }
 
@@ -131,7 +133,7 @@ impl Tree {
     }
 
     /// Frees the root alone, and returns the subtrees that nobody else holds, to be freed one by one.
-    pub(in crate::keyspace) fn into_subtrees(self) -> Vec<Self> {
+    pub(crate) fn into_subtrees(self) -> Vec<Self> {
         match self.node {
             Node::Inner(children) => Arc::into_inner(children).unwrap_or_default(),
             Node::Empty | Node::Leaf(_) | Node::Single(_) => Vec::new(),

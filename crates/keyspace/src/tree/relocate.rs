@@ -1,12 +1,12 @@
 //! A tree's part in defragmentation: moving its nodes, a few at a time.
 
-use crate::keyspace::memory::Relocation;
-use crate::keyspace::tree::node::{Node, Tree};
+use crate::memory::Relocation;
+use crate::tree::node::{Node, Tree};
 
 impl Tree {
     /// Moves the unshared nodes from the element at `rank` on. If the step ends first, returns the rank to go on at,
     /// which is above `rank`.
-    pub(in crate::keyspace) fn relocate(&mut self, relocation: &mut Relocation, rank: usize) -> Option<usize> {
+    pub(crate) fn relocate(&mut self, relocation: &mut Relocation, rank: usize) -> Option<usize> {
         match &mut self.node {
             Node::Empty => (),
             Node::Leaf(leaf) => relocation.relocate_slice(&mut leaf.0),

@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use crate::keyspace::tree::node::{Node, Tree, child_at, prefix_of};
+use crate::tree::node::{Node, Tree, child_at, prefix_of};
 
 /// A tree grows by a level only when its root has split, which takes 16 times as many insertions as the level before.
 const HEIGHT_MAX: usize = 16;
@@ -93,7 +93,7 @@ impl Tree {
 
     /// `rank` may be the length.
     #[inline]
-    pub(in crate::keyspace) fn path_to(&self, rank: usize) -> Path {
+    pub(crate) fn path_to(&self, rank: usize) -> Path {
         let (mut tree, mut path) = (self, Path { index: rank, ..Path::default() });
         while let Node::Inner(children) = &tree.node {
             let (child, start) = child_at(children, tree.len, path.index);

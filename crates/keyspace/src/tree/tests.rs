@@ -1,9 +1,9 @@
 //! The tree against a plain vector, with seeded random edits.
 
-use crate::keyspace::dice::Dice;
-use crate::keyspace::tree::leaf::LEAF_BYTES_MAX;
-use crate::keyspace::tree::node::{Node, Tree};
-use crate::keyspace::tree::write::CHILDREN_MAX;
+use crate::dice::Dice;
+use crate::tree::leaf::LEAF_BYTES_MAX;
+use crate::tree::node::{Node, Tree};
+use crate::tree::write::CHILDREN_MAX;
 
 fn element(dice: &mut Dice) -> Vec<u8> {
     let length = [0, 3, 12, 12, 40, 300, 700, 1024, 1025, 5000][dice.below(10)];

@@ -3,9 +3,9 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::keyspace::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
-use crate::keyspace::tree::node::{Node, Tree, child_at};
-use crate::keyspace::tree::search::Path;
+use crate::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
+use crate::tree::node::{Node, Tree, child_at};
+use crate::tree::search::Path;
 
 /// The most children of an inner node.
 pub(super) const CHILDREN_MAX: usize = 32;
@@ -141,7 +141,7 @@ impl Tree {
     }
 
     /// Appends bytes to the element at `rank`, which is how a long element arrives in parts.
-    pub(in crate::keyspace) fn extend_element(&mut self, rank: usize, bytes: &[u8]) {
+    pub(crate) fn extend_element(&mut self, rank: usize, bytes: &[u8]) {
         let Some(element) = self.get(rank) else { return };
         if element.len() <= PACKED_ELEMENT_BYTES_MAX {
             let longer = [element, bytes].concat();

@@ -10,12 +10,12 @@
 
 use std::ops::Range;
 
+use kvorum_runtime::clock::Timestamp;
 use smallvec::SmallVec;
 
-use crate::clock::Timestamp;
-use crate::keyspace::collection::{Collection, CollectionType, INSERTED_AT_ONCE, PerElement};
-use crate::keyspace::shape::{Encoding, ValueType};
-use crate::keyspace::types::members::{self, Place};
+use crate::collection::{Collection, CollectionType, INSERTED_AT_ONCE, PerElement};
+use crate::shape::{Encoding, ValueType};
+use crate::types::members::{self, Place};
 
 /// The latest time at which a field can expire, as in Redis.
 pub const FIELD_EXPIRY_MAX: Timestamp = Timestamp((1 << 46) - 1);
@@ -123,7 +123,8 @@ impl Hash {
 
     /// Like [`Self::insert`] for each name and value in turn, without an expiry. A small hash takes new fields in one
     /// step.
-    pub(crate) fn insert_all(&mut self, pairs: &[[&[u8]; 2]]) -> PerElement<bool> {
+    #[doc(hidden)]
+    pub fn insert_all(&mut self, pairs: &[[&[u8]; 2]]) -> PerElement<bool> {
         let fields = pairs.iter().map(|[name, value]| Field::new(name, value));
         let stays_small = !self.is_large()
             && self.len() + pairs.len() <= SMALL_LEN_MAX
@@ -248,7 +249,8 @@ impl<'a> Field<'a> {
         Self { name, value, expire_at: None }
     }
 
-    pub(crate) fn is_due(&self, stamp: Timestamp) -> bool {
+    #[doc(hidden)]
+    pub fn is_due(&self, stamp: Timestamp) -> bool {
         self.expire_at.is_some_and(|at| at <= stamp)
     }
 
@@ -268,7 +270,7 @@ impl<'a> Field<'a> {
     }
 
     #[inline]
-    pub(in crate::keyspace) fn of_small(element: &'a [u8]) -> Self {
+    pub(crate) fn of_small(element: &'a [u8]) -> Self {
         let (head, rest) = element.split_first().unwrap_or((&0, &[]));
         let (expire_at, rest) = if head & HAS_TIME == 0 { (None, rest) } else { split_time(rest) };
         let (name, value) = rest.split_at_checked(usize::from(head & !HAS_TIME)).unwrap_or_default();
@@ -283,23 +285,23 @@ impl<'a> Field<'a> {
 }
 
 /// The earliest time at which a field of this hash expires.
-pub(in crate::keyspace) fn next_expiry(hash: &Collection) -> Option<Timestamp> {
+pub(crate) fn next_expiry(hash: &Collection) -> Option<Timestamp> {
     split_time(hash.part(EXPIRIES).first()?).0
 }
 
 /// The time at which the last field of this hash expires, if they all do.
-pub(in crate::keyspace) fn last_expiry(hash: &Collection) -> Option<Timestamp> {
+pub(crate) fn last_expiry(hash: &Collection) -> Option<Timestamp> {
     let expiries = Some(hash.part(EXPIRIES)).filter(|expiries| expiries.len() == hash.part(FIELDS).len())?;
     split_time(expiries.last()?).0
 }
 
 /// How many fields of this hash are due at `stamp`.
-pub(in crate::keyspace) fn due_count(hash: &Collection, stamp: Timestamp) -> usize {
+pub(crate) fn due_count(hash: &Collection, stamp: Timestamp) -> usize {
     hash.part(EXPIRIES).partition_point(|element| split_time(element).0.is_some_and(|at| at <= stamp))
 }
 
 /// Removes the fields of this hash that are due at `stamp`.
-pub(in crate::keyspace) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
+pub(crate) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
     let (count, len) = (due_count(hash, stamp), hash.part(FIELDS).len());
     let is_large = hash.encoding() == Encoding::Hashtable;
     if count == 0 {
@@ -314,7 +316,7 @@ pub(in crate::keyspace) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
 }
 
 /// Removes the `count` fields of this large hash that expire first. It must have so many that expire.
-pub(in crate::keyspace) fn remove_earliest(hash: &mut Collection, count: usize) {
+pub(crate) fn remove_earliest(hash: &mut Collection, count: usize) {
     assert_eq!(hash.encoding(), Encoding::Hashtable);
     let mut fields = std::mem::take(hash.part_mut(FIELDS));
     for (expire_at, name_hash) in hash.part(EXPIRIES).range(0..count).map(split_time) {

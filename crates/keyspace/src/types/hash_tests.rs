@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::*;
-use crate::keyspace::{Dice, HashSecret, MemberHasher};
+use crate::{Dice, HashSecret, MemberHasher};
 
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Timestamp>)>;
 

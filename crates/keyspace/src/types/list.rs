@@ -14,9 +14,9 @@ use std::borrow::Cow;
 use std::io::Write;
 use std::ops::{Deref, Range};
 
-use crate::keyspace::collection::{Collection, CollectionType, PerElement};
-use crate::keyspace::shape::{Encoding, ValueType};
-use crate::keyspace::tree::Tree;
+use crate::collection::{Collection, CollectionType, PerElement};
+use crate::shape::{Encoding, ValueType};
+use crate::tree::Tree;
 
 const ESCAPE_TAG: u8 = 0xC0;
 const INTEGER_TAG: u8 = 0xC1;
@@ -95,7 +95,8 @@ impl List {
     }
 
     /// Like [`Self::push`] for each of `elements` in turn.
-    pub(crate) fn push_all(&mut self, end: End, elements: &[&[u8]]) {
+    #[doc(hidden)]
+    pub fn push_all(&mut self, end: End, elements: &[&[u8]]) {
         let stored = elements.iter().map(|element| Stored::of(element));
         let (rank, stored): (_, PerElement<_>) = match end {
             End::Left => (0, stored.rev().collect()),
@@ -279,10 +280,11 @@ fn first_run(mut matches: impl Iterator<Item = bool>, most: usize) -> Option<Ran
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::hash_secret::HashSecret;
+
     use super::*;
-    use crate::hash_secret::HashSecret;
-    use crate::keyspace::collection::MemberHasher;
-    use crate::keyspace::dice::Dice;
+    use crate::collection::MemberHasher;
+    use crate::dice::Dice;
 
     fn empty() -> List {
         Collection::new(ValueType::List, MemberHasher::new(HashSecret([1; 4]))).into()

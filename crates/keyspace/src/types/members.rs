@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::tree::{Path, Tree};
+use crate::collection::MemberHasher;
+use crate::tree::{Path, Tree};
 
 const HASH_BYTES: usize = 4;
 
@@ -102,8 +102,9 @@ pub fn scan(table: &Tree, cursor: u64, count: usize) -> (u64, Range<usize>) {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::hash_secret::HashSecret;
+
     use super::*;
-    use crate::hash_secret::HashSecret;
 
     #[test]
     fn members_of_any_length_keep_their_values() {

@@ -13,12 +13,12 @@ use std::ops::Range;
 
 use bytes::Buf;
 
-use crate::keyspace::tree::Tree;
+use crate::tree::Tree;
 
 /// Eight pages fill a leaf. It is a multiple of 16, so no aligned counter lies in two pages.
-pub(crate) const PAGE_BYTES: usize = 496;
+pub const PAGE_BYTES: usize = 496;
 /// What a page takes at most: with its number, in a leaf that may be a third empty.
-pub(crate) const STORED_PAGE_BYTES: u64 = (PAGE_BYTES as u64 + 16) * 3 / 2;
+pub const STORED_PAGE_BYTES: u64 = (PAGE_BYTES as u64 + 16) * 3 / 2;
 pub(super) const NUMBER_BYTES: usize = 8;
 
 /// Names one of a tree's arrays. All ranges and offsets that are passed to it must lie within its size.
@@ -113,7 +113,7 @@ pub(super) fn put_figures(tree: &mut Tree, number: usize, content: &[u8]) {
 
 /// In arrays of these sizes that are laid end to end: the index of the array that holds the byte at `offset`, and the
 /// range of that array's bytes from there on.
-pub(crate) fn rest_of_array(sizes: impl Iterator<Item = usize>, mut offset: usize) -> Option<(usize, Range<usize>)> {
+pub fn rest_of_array(sizes: impl Iterator<Item = usize>, mut offset: usize) -> Option<(usize, Range<usize>)> {
     for (index, bytes) in sizes.enumerate() {
         match offset.checked_sub(bytes) {
             Some(beyond) => offset = beyond,

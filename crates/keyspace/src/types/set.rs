@@ -10,11 +10,11 @@
 
 use std::ops::{Deref, Range};
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::{Encoding, ValueType};
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::intset::{self, Digits, Intset};
-use crate::keyspace::types::members::{self, Place};
+use crate::collection::{Collection, CollectionType};
+use crate::shape::{Encoding, ValueType};
+use crate::tree::Tree;
+use crate::types::intset::{self, Digits, Intset};
+use crate::types::members::{self, Place};
 
 /// Redis's defaults of `set-max-intset-entries`, `set-max-listpack-entries` and `set-max-listpack-value`.
 const INTSET_LEN_MAX: usize = 512;

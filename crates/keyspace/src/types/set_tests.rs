@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::keyspace::{Dice, HashSecret, MemberHasher};
+use crate::{Dice, HashSecret, MemberHasher};
 
 fn set_of(members: impl IntoIterator<Item = impl ToString>) -> Set {
     let mut set = Set(Collection::new(ValueType::Set, MemberHasher::new(HashSecret([1, 2, 3, 4]))));

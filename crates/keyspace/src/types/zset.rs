@@ -14,11 +14,11 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::{Encoding, ValueType};
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::members::{self, Place};
-use crate::keyspace::types::zset::score::{ScoreBytes, split};
+use crate::collection::{Collection, CollectionType};
+use crate::shape::{Encoding, ValueType};
+use crate::tree::Tree;
+use crate::types::members::{self, Place};
+use crate::types::zset::score::{ScoreBytes, split};
 
 /// The limits of the `listpack` encoding.
 const SMALL_MEMBERS_MAX: usize = 128;

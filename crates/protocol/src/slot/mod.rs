@@ -3,6 +3,5 @@
 mod numbers;
 mod spread;
 
-pub(crate) use numbers::KeySlotRanges;
-pub use numbers::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, SLOT_COUNT, Slot, SlotSet, Slots};
-pub(crate) use spread::Spread;
+pub use numbers::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet, Slots};
+pub use spread::Spread;

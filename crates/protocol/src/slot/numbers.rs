@@ -43,7 +43,7 @@ pub struct SlotSet([u64; SLOT_COUNT / 64]);
 
 /// A set of key slots, as the first and last of each run. It is collected from ascending key slots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeySlotRanges(Vec<(KeySlot, KeySlot)>);
+pub struct KeySlotRanges(Vec<(KeySlot, KeySlot)>);
 
 /// Table `n` holds the CRC of each byte followed by `n` zeros.
 static CRC16: [[u16; 256]; 4] = crc16_tables();
@@ -65,7 +65,8 @@ impl KeySlot {
 
     /// The key slot that the key has in a Redis Cluster.
     #[inline]
-    pub(crate) fn by_hash(key: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn by_hash(key: &[u8]) -> Self {
         Self(crc16(hash_tag(key)) % KEY_SLOT_COUNT as u16)
     }
 

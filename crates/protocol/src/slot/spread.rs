@@ -9,13 +9,15 @@ use super::KeySlot;
 
 /// Prefixes in ascending order, none of which begins with another. Without any, every key is hashed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spread(Vec<String>);
+pub struct Spread(Vec<String>);
 
 impl KeySlot {
-    pub(crate) const HOME: Self = Self(0);
+    #[doc(hidden)]
+    pub const HOME: Self = Self(0);
     /// § Takes the spread keys that hash to [`Self::HOME`], so that a command never mixes the two kinds by luck. It
     /// lies in the same slot.
-    pub(crate) const BESIDE_HOME: Self = Self(1);
+    #[doc(hidden)]
+    pub const BESIDE_HOME: Self = Self(1);
 }
 
 impl Spread {
@@ -29,6 +31,10 @@ impl Spread {
     /// The prefixes of this process, if it has any.
     #[inline]
     pub fn in_force() -> Option<&'static Self> {
+        #[cfg(debug_assertions)]
+        if let Some(spread) = of_thread::IN_FORCE.get() {
+            return (!spread.is_empty()).then_some(spread);
+        }
         of_process::get()
     }
 
@@ -38,6 +44,11 @@ impl Spread {
     }
 
     pub fn put_into_force(&self) -> std::io::Result<()> {
+        #[cfg(debug_assertions)]
+        if of_thread::IN_FORCE.get().is_some() {
+            of_thread::IN_FORCE.set(Some(Box::leak(Box::new(self.clone()))));
+            return Ok(());
+        }
         let refusal = || std::io::Error::other("one process cannot open clusters whose spread settings differ");
         of_process::set(self).then_some(()).ok_or_else(refusal)
     }
@@ -81,7 +92,6 @@ impl std::fmt::Display for Spread {
     }
 }
 
-#[cfg(not(test))]
 mod of_process {
     use std::sync::OnceLock;
 
@@ -105,20 +115,22 @@ mod of_process {
     }
 }
 
-/// Tests share a process. Each has a thread, on which a simulation runs one cluster after another.
-#[cfg(test)]
-mod of_process {
+/// A test hook. Unit tests share a process, and a simulation runs one cluster after another on its thread.
+#[cfg(debug_assertions)]
+mod of_thread {
+    use std::cell::Cell;
+
     use super::Spread;
 
-    thread_local!(static IN_FORCE: std::cell::Cell<Option<&'static Spread>> = const { std::cell::Cell::new(None) });
+    thread_local!(pub static IN_FORCE: Cell<Option<&'static Spread>> = const { Cell::new(None) });
 
-    pub fn get() -> Option<&'static Spread> {
-        IN_FORCE.get()
-    }
-
-    pub fn set(spread: &Spread) -> bool {
-        IN_FORCE.set((!spread.is_empty()).then(|| &*Box::leak(Box::new(spread.clone()))));
-        true
+    impl Spread {
+        /// From now on this thread has prefixes of its own, none at first, and may change them. § Until a test calls
+        /// this, all threads share the prefixes of the process, as a real node's workers must.
+        pub fn isolate_thread() {
+            static NONE: Spread = Spread(Vec::new());
+            IN_FORCE.set(Some(&NONE));
+        }
     }
 }
 

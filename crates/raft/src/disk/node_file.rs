@@ -15,15 +15,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kvorum_topology::{ClusterKey, FIRST_LEVEL, FoundingPlan, KEY_LEVEL, KeyState, NodeId, NodeInfo, Topology};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{ClusterKey, FIRST_LEVEL, FoundingPlan, KEY_LEVEL, KeyState, NodeId, NodeInfo, Topology};
-use crate::raft::disk::directory::{create_directory, named, replace_file, sync_directory};
-use crate::raft::level::{check_level, newer_format, version_in_magic};
+use crate::disk::directory::{create_directory, named, replace_file, sync_directory};
+use crate::level::{check_level, newer_format, version_in_magic};
 
 const MAGIC: &[u8; 8] = b"KVNODE01";
 const VERSION: u16 = 1;
-pub(crate) const FILE_NAME: &str = "node.kvn";
+pub const FILE_NAME: &str = "node.kvn";
 const NEXT_FILE_NAME: &str = "node.kvn.next";
 
 /// The folder in the data directory that holds the node's data from before it became a new member.
@@ -115,7 +115,8 @@ impl NodeFile {
         Ok(Self { directory: directory.to_owned(), record })
     }
 
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -163,17 +164,20 @@ impl NodeFile {
     }
 
     /// Durably stores the record that the node will have once its data is set aside.
-    pub(crate) fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
         write(directory, NEXT_FILE_NAME, record)
     }
 
-    pub(crate) fn has_next(directory: &Path) -> io::Result<bool> {
+    #[doc(hidden)]
+    pub fn has_next(directory: &Path) -> io::Result<bool> {
         let path = directory.join(NEXT_FILE_NAME);
         path.try_exists().map_err(|error| named(directory, &error))
     }
 
     /// Makes the record stored by `write_next` the node's current record.
-    pub(crate) fn take_next(directory: &Path) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn take_next(directory: &Path) -> io::Result<()> {
         let next = directory.join(NEXT_FILE_NAME);
         let renamed = fs::rename(&next, Self::path(directory)).and_then(|()| sync_directory(directory));
         renamed.map_err(|error| named(&next, &error))
@@ -185,7 +189,8 @@ impl NodeFile {
     }
 
     /// Returns once the record is durable.
-    pub(crate) fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
         write(&self.directory, FILE_NAME, &record)?;
         self.record = record;
         Ok(())

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::ReplicaId;
 use parking_lot::Mutex;
 
-use crate::clock::Boottime;
-use crate::cluster::ReplicaId;
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::types::{LeaderId, StoredMembership};
+use crate::types::{LeaderId, StoredMembership};
 
 /// A disk that takes longer than this for one write counts as hung, not merely slow.
 pub const DISK_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -114,12 +114,14 @@ impl Acked {
 
 impl Acks {
     /// Creates the tracker for a group that runs with this configuration.
+    #[doc(hidden)]
     pub fn new(config: &openraft::Config) -> Self {
         Self(Mutex::new(State { are_durable: config.allow_log_reversion != Some(true), ..State::default() }))
     }
 
     /// The last local leader to which `replica` has acknowledged entries, and the highest index acknowledged. The
     /// replica must keep that entry for as long as it follows that leader.
+    #[doc(hidden)]
     pub fn last_durable(&self, replica: ReplicaId) -> Option<(LeaderId, u64)> {
         let state = self.0.lock();
         let acked = state.followers.get(&replica).filter(|acked| state.are_durable && acked.last > 0)?;
@@ -127,15 +129,17 @@ impl Acks {
     }
 
     /// Records that `replica` has lost an entry that it acknowledged. Returns true the first time.
-    pub fn record_rollback(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn record_rollback(&self, replica: ReplicaId) -> bool {
         self.0.lock().rolled_back.insert(replica)
     }
 
+    #[doc(hidden)]
     pub fn rolled_back(&self) -> BTreeSet<ReplicaId> {
         self.0.lock().rolled_back.clone()
     }
 
     /// Forgets the acknowledgements of `replica`, and any record of its rollback.
+    #[doc(hidden)]
     pub fn forget(&self, replica: ReplicaId) {
         let mut state = self.0.lock();
         state.followers.remove(&replica);
@@ -143,6 +147,7 @@ impl Acks {
     }
 
     /// Whether a snapshot is on its way to `replica`, or has only just arrived.
+    #[doc(hidden)]
     pub fn sends_snapshot(&self, replica: ReplicaId) -> bool {
         let is_held = |sent: &Sent| sent.ended.is_none_or(|ended| Boottime::now().saturating_since(ended) < HELD_AFTER);
         self.0.lock().snapshots.get(&replica).is_some_and(is_held)
@@ -150,7 +155,7 @@ impl Acks {
 
     /// Records that `replica` has accepted a request from `leader`. The request was sent at or after `sent`, and `last`
     /// is the index of its last entry, if it had entries.
-    pub fn record(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime, last: Option<u64>) {
+    pub(crate) fn record(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime, last: Option<u64>) {
         let took = last.map(|_| Boottime::now().saturating_since(sent).as_nanos() as u64);
         let mut state = self.0.lock();
         let acked = Acked { leader, sent, promised: sent, last: last.unwrap_or(0), took };
@@ -182,6 +187,7 @@ impl Acks {
     /// Chooses the front: just enough other voters to make a quorum with the leader. They are taken in the order of
     /// `turns`, with slow followers last. That is the election order of `group/replica/leader_transfer.rs`, so the
     /// first follower to stand for election has the longest log.
+    #[doc(hidden)]
     pub fn form_front(&self, membership: &StoredMembership, mut turns: Vec<ReplicaId>) {
         let mut state = self.0.lock();
         let [voters] = membership.membership().get_joint_config().as_slice() else {
@@ -197,18 +203,20 @@ impl Acks {
     }
 
     /// How long the front's slowest follower usually takes to accept entries. Zero if unknown.
-    pub fn front_takes(&self) -> Duration {
+    pub(crate) fn front_takes(&self) -> Duration {
         let state = self.0.lock();
         let took = state.front.iter().filter_map(|replica| state.followers.get(replica)?.took);
         Duration::from_nanos(took.max().unwrap_or(0))
     }
 
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.0.lock().front.clone()
     }
 
     /// Records the start of sending a snapshot whose file covers entries up to `index`, and holds the later entries.
+    #[doc(hidden)]
     pub fn hold(self: &Arc<Self>, replica: ReplicaId, index: u64) -> Hold {
         let mut state = self.0.lock();
         state.hold_count += 1;
@@ -218,17 +226,20 @@ impl Acks {
     }
 
     /// Whether a snapshot was on its way to `replica` at any time from `since` on.
-    pub(crate) fn has_sent_snapshot_since(&self, replica: ReplicaId, since: Boottime) -> bool {
+    #[doc(hidden)]
+    pub fn has_sent_snapshot_since(&self, replica: ReplicaId, since: Boottime) -> bool {
         self.0.lock().snapshots.get(&replica).is_some_and(|sent| sent.ended.is_none_or(|ended| ended >= since))
     }
 
     /// The last entry of the snapshot that `replica` is being sent, or has only just received.
-    pub(crate) fn held_for(&self, replica: ReplicaId) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn held_for(&self, replica: ReplicaId) -> Option<u64> {
         self.held()?;
         self.0.lock().snapshots.get(&replica).map(|sent| sent.index)
     }
 
     /// The last entry that may be purged while snapshots are being sent. `None` if no snapshot holds entries.
+    #[doc(hidden)]
     pub fn held(&self) -> Option<u64> {
         let now = Boottime::now();
         let mut state = self.0.lock();
@@ -237,13 +248,14 @@ impl Acks {
     }
 
     /// Clears the front. Called when this replica stops leading.
+    #[doc(hidden)]
     pub fn dissolve_front(&self) {
         self.0.lock().front.clear();
     }
 
     /// The index up to which the whole front has acknowledged `leader`, and which can therefore commit without
     /// `follower`. `None` if `follower` is in the front, or if there is no front.
-    pub fn acked_without(&self, follower: ReplicaId, leader: LeaderId) -> Option<u64> {
+    pub(crate) fn acked_without(&self, follower: ReplicaId, leader: LeaderId) -> Option<u64> {
         let state = self.0.lock();
         if state.front.contains(&follower) {
             return None;
@@ -257,7 +269,7 @@ impl Acks {
 
     /// For each follower that has acknowledged `leader`, the age of the last request that it accepted. § Promises do
     /// not count, so a node whose disk hangs is not made a leader or a voter.
-    pub fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
+    pub(crate) fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
         let (state, now) = (self.0.lock(), Boottime::now());
         let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
         acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect_tree()
@@ -265,6 +277,7 @@ impl Acks {
 
     /// The latest time at or after which a quorum of every voter set has acknowledged `leader`, whose replica is `own`.
     /// `None` if there is no such quorum, or if the leader is the sole voter.
+    #[doc(hidden)]
     pub fn quorum(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership) -> Option<Boottime> {
         let state = self.0.lock();
         let acked = |voter: &u64| match state.followers.get(&ReplicaId(*voter)) {
@@ -284,12 +297,14 @@ impl Acks {
 
     /// Whether a quorum has acknowledged `leader`, whose replica is `own`, at or after `since`. A sole voter is a
     /// quorum.
+    #[doc(hidden)]
     pub fn confirm(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership, since: Boottime) -> bool {
         let acked = self.quorum(leader, own, membership);
         membership.voter_ids().eq([own.0]) || acked.is_some_and(|acked| acked >= since)
     }
 
     /// Like `confirm`, for the period `within` before now.
+    #[doc(hidden)]
     pub fn hears_quorum(
         &self,
         leader: LeaderId,
@@ -305,7 +320,7 @@ impl Acks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::tests::membership;
+    use crate::types::fixture::membership;
 
     const OWN: ReplicaId = ReplicaId(1);
 

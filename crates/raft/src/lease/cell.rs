@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 
-use crate::clock::Boottime;
-use crate::planted::{self, Bug};
-use crate::raft::types::LeaderId;
+use crate::types::LeaderId;
 
 /// A deadline that never comes: a sole voter's lease always holds, since nobody else can be elected.
 const FOREVER: u64 = u64::MAX;
@@ -57,20 +57,23 @@ impl Lease {
 
 impl LeaseCell {
     /// Returns a guard if the lease is valid now.
+    #[doc(hidden)]
     pub fn get(&self) -> Option<LeaseGuard<'_>> {
         let lease = self.lease.load();
         lease.as_ref()?.holds().then_some(())?;
-        #[cfg(test)]
-        crate::clock::simulated::stand_still();
+        #[cfg(debug_assertions)]
+        kvorum_runtime::clock::simulated::stand_still();
         Some(LeaseGuard { cell: self, lease })
     }
 
     /// Whether the cell has a lease, even an expired or revoked one.
+    #[doc(hidden)]
     pub fn is_given(&self) -> bool {
         self.lease.load().is_some()
     }
 
     /// Starts or extends the lease of a leadership. `until` is `None` for a sole voter, whose lease has no deadline.
+    #[doc(hidden)]
     pub fn extend(&self, leader: LeaderId, until: Option<Boottime>) {
         // § After this replica has voted for a later candidate, its earlier leadership must not get a lease.
         let candidate = self.candidate.lock();
@@ -96,6 +99,7 @@ impl LeaseCell {
     /// § Revokes the lease for the rest of the term. This must precede a leadership transfer, whose election overrides
     /// every lease. The revoked object stays in the cell, so that `extend` cannot revive the same leadership's lease. A
     /// leadership with no lease yet gets one that is already revoked.
+    #[doc(hidden)]
     pub fn revoke(&self, leader: LeaderId) {
         match self.lease.load().as_ref() {
             Some(lease) if lease.leader == leader => lease.revoked.store(true, Ordering::SeqCst),
@@ -110,7 +114,7 @@ impl LeaseCell {
     /// `candidate` is sent, because a leader elected with that vote serves writes that reads under the old lease would
     /// miss. The candidate may be this replica itself in a later term: its followers then vote for it at once, which
     /// ends their promises.
-    pub fn end_of_others(&self, candidate: LeaderId) {
+    pub(crate) fn end_of_others(&self, candidate: LeaderId) {
         if planted::is(Bug::LeaseKeptAcrossTransfer) {
             return;
         }
@@ -123,6 +127,7 @@ impl LeaseCell {
 
     /// § Ends a sole voter's endless lease. Called when the group has, or is about to have, other voters, which could
     /// elect a leader without this replica. The next quorum acknowledgement gives the lease a deadline.
+    #[doc(hidden)]
     pub fn end_endless(&self) {
         if let Some(lease) = self.lease.load().as_ref() {
             let _ = lease.deadline.compare_exchange(FOREVER, 0, Ordering::AcqRel, Ordering::Acquire);
@@ -130,6 +135,7 @@ impl LeaseCell {
     }
 
     /// Removes the lease. Called when this replica stops leading.
+    #[doc(hidden)]
     pub fn clear(&self) {
         self.lease.store(None);
     }

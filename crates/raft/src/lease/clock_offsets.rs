@@ -4,11 +4,10 @@
 //! stamp while it was current, so the group takes its time from the wall clock. If it trusted one machine whose clock
 //! was an hour ahead after a power cut, it would expire an hour's worth of keys at once.
 
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::NodeId;
 use parking_lot::Mutex;
-
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
 
 /// For each connected node, its wall clock minus this node's boot time, in milliseconds. Network delay makes a clock
 /// look slightly behind.
@@ -19,15 +18,18 @@ use crate::collections::SortedMap;
 pub struct Walls(Mutex<SortedMap<NodeId, i64>>);
 
 impl Walls {
+    #[doc(hidden)]
     pub fn learn(&self, peer: NodeId, wall: Timestamp) {
         self.0.lock().insert(peer, wall.0.saturating_sub(Boottime::now().as_ms()));
     }
 
+    #[doc(hidden)]
     pub fn forget(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }
 
     /// Whether the clocks of at least `count` of these nodes are known. This node's own clock does not count.
+    #[doc(hidden)]
     pub fn are_known(&self, mut nodes: impl Iterator<Item = NodeId>, count: usize) -> bool {
         let known = self.0.lock();
         count == 0 || nodes.by_ref().filter(|node| known.contains_key(node)).nth(count - 1).is_some()
@@ -35,6 +37,7 @@ impl Walls {
 
     /// The median of all known wall clocks, including this node's. With an even number it takes the earlier one,
     /// because a key that lives too long can still be deleted, while an expired key cannot be restored.
+    #[doc(hidden)]
     pub fn agreed(&self) -> Timestamp {
         self.agree(Timestamp::wall_now(), Boottime::now())
     }

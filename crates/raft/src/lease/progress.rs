@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::ReplicaId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::cluster::ReplicaId;
-use crate::planted::{self, Bug};
-use crate::raft::types::LogId;
+use crate::types::LogId;
 
 #[derive(Debug, Default)]
 pub struct Progress {
@@ -33,16 +33,19 @@ pub struct Progress {
     /// The size of the snapshot file whose load has stalled for lack of memory, or 0.
     stalled_bytes: watch::Sender<u64>,
     /// On a leader: a follower with a stalled load needs a snapshot in place of the entry with this index.
-    pub(crate) demanded_index: AtomicU64,
+    #[doc(hidden)]
+    pub demanded_index: AtomicU64,
     /// On a leader: such a follower has refused the present snapshot as too large.
-    pub(crate) is_smaller_demanded: AtomicBool,
-    #[cfg(test)]
+    #[doc(hidden)]
+    pub is_smaller_demanded: AtomicBool,
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub delay_ms: AtomicU64,
 }
 
 /// An append that there was no memory to receive. It matters until the log has grown.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RefusedAppend {
+pub struct RefusedAppend {
     pub bytes: u64,
     /// The log's last entry.
     pub behind: Option<LogId>,
@@ -57,10 +60,12 @@ struct Entries {
 
 impl Progress {
     /// Marks `entry` as being applied. Call this before the entry's first op.
+    #[doc(hidden)]
     pub fn begin(&self, entry: LogId) {
         self.entries.lock().begun = Some(entry);
     }
 
+    #[doc(hidden)]
     pub fn set_applied(&self, entry: Option<LogId>) {
         let mut entries = self.entries.lock();
         *entries = Entries { begun: entries.begun.max(entry), applied: entry };
@@ -70,24 +75,28 @@ impl Progress {
 
     /// The last entry that a client may know of. § That includes the entry which is being applied: its first ops can be
     /// read, and are acknowledged, before its last op has run.
+    #[doc(hidden)]
     pub fn begun(&self) -> Option<LogId> {
         self.entries.lock().begun
     }
 
+    #[doc(hidden)]
     pub fn set_eager(&self, is_eager: bool) {
         self.is_eager.store(is_eager, Ordering::Relaxed);
     }
 
-    pub fn is_eager(&self) -> bool {
+    pub(crate) fn is_eager(&self) -> bool {
         self.is_eager.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_short_of_memory(&self, is_short: bool) {
+    #[doc(hidden)]
+    pub fn set_short_of_memory(&self, is_short: bool) {
         self.is_short_of_memory.store(is_short, Ordering::SeqCst);
     }
 
     /// Whether the replica waits for memory before it applies or loads more.
-    pub(crate) fn is_short_of_memory(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_short_of_memory(&self) -> bool {
         self.is_short_of_memory.load(Ordering::SeqCst)
     }
 
@@ -101,50 +110,59 @@ impl Progress {
         is_first
     }
 
-    pub(crate) fn refused(&self) -> Option<RefusedAppend> {
+    #[doc(hidden)]
+    pub fn refused(&self) -> Option<RefusedAppend> {
         *self.refused.lock()
     }
 
     /// Set from when the replica drops its keys for a snapshot until its new copy is whole. That counts as one install.
-    pub(crate) fn set_lacks_keys(&self, lacks_keys: bool) {
+    #[doc(hidden)]
+    pub fn set_lacks_keys(&self, lacks_keys: bool) {
         if self.lacks_keys.swap(lacks_keys, Ordering::SeqCst) != lacks_keys {
             self.installs.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    pub(crate) fn lacks_keys(&self) -> bool {
+    #[doc(hidden)]
+    pub fn lacks_keys(&self) -> bool {
         self.lacks_keys.load(Ordering::SeqCst)
     }
 
     /// 0 ends the stall.
-    pub(crate) fn set_stalled_load(&self, file_bytes: u64) {
+    #[doc(hidden)]
+    pub fn set_stalled_load(&self, file_bytes: u64) {
         self.stalled_bytes.send_if_modified(|bytes| std::mem::replace(bytes, file_bytes) != file_bytes);
     }
 
-    pub(crate) fn stalled_load_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn stalled_load_bytes(&self) -> Option<u64> {
         Some(*self.stalled_bytes.borrow()).filter(|bytes| *bytes > 0)
     }
 
     /// Returns when the load of a file of at most `bytes_max` has stalled.
-    pub(crate) async fn load_stalled(&self, bytes_max: u64) {
+    #[doc(hidden)]
+    pub async fn load_stalled(&self, bytes_max: u64) {
         let _ = self.stalled_bytes.subscribe().wait_for(|bytes| (1..=bytes_max).contains(bytes)).await;
     }
 
     /// § A replica that could not serve never stands for election. It still votes for others.
-    pub(crate) fn may_stand(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_stand(&self) -> bool {
         !self.is_short_of_memory() && (!self.lacks_keys() || planted::is(Bug::ElectedWithoutKeys))
     }
 
-    pub fn applied(&self) -> Option<LogId> {
+    pub(crate) fn applied(&self) -> Option<LogId> {
         self.entries.lock().applied
     }
 
     /// Returns when an entry is applied after this call.
-    pub(crate) fn next_applied(&self) -> impl Future<Output = ()> {
+    #[doc(hidden)]
+    pub fn next_applied(&self) -> impl Future<Output = ()> {
         self.applied.notified()
     }
 
     /// Returns when `entry` is applied here.
+    #[doc(hidden)]
     pub async fn reach(&self, entry: Option<LogId>) {
         loop {
             let changed = self.applied.notified();
@@ -156,12 +174,13 @@ impl Progress {
     }
 
     /// The leader's commit index, capped at what it has applied, which is the most that a follower may be told.
-    pub fn commit_to_tell(&self, committed: Option<LogId>) -> Option<LogId> {
+    pub(crate) fn commit_to_tell(&self, committed: Option<LogId>) -> Option<LogId> {
         if planted::is(Bug::FollowerAheadOfLeader) { committed } else { committed.min(self.applied()) }
     }
 
     /// Runs the install of a snapshot. An install that fails or is dropped leaves the replica unreadable until a
     /// later install succeeds.
+    #[doc(hidden)]
     pub async fn install<E>(&self, install: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         self.installs.fetch_or(1, Ordering::SeqCst);
         install.await?;
@@ -170,6 +189,7 @@ impl Progress {
     }
 
     /// A counter that rises when an install begins and when it ends, and so is odd during an install.
+    #[doc(hidden)]
     pub fn installs(&self) -> u64 {
         self.installs.load(Ordering::SeqCst)
     }
@@ -178,6 +198,7 @@ impl Progress {
     ///
     /// § An install puts back buckets of different ages, some older than those they replace, and only then applies the
     /// entries that came with the snapshot.
+    #[doc(hidden)]
     pub fn read_outside_installs<R>(&self, read: impl FnOnce() -> R) -> Option<R> {
         let before = self.installs.load(Ordering::SeqCst);
         let result = before.is_multiple_of(2).then(read)?;
@@ -186,6 +207,7 @@ impl Progress {
     }
 
     /// Records that reads at `follower` are waiting for entry `index`.
+    #[doc(hidden)]
     pub fn note_awaited(&self, follower: ReplicaId, index: u64) {
         if self.awaited.lock().insert(follower, index) != Some(index) {
             self.awaited_changed.notify_waiters();
@@ -193,7 +215,7 @@ impl Progress {
     }
 
     /// Returns when reads at `follower` wait for an entry after `index`.
-    pub async fn awaited_beyond(&self, follower: ReplicaId, index: u64) {
+    pub(crate) async fn awaited_beyond(&self, follower: ReplicaId, index: u64) {
         loop {
             let changed = self.awaited_changed.notified();
             if self.awaited.lock().get(&follower).is_some_and(|awaited| *awaited > index) {
@@ -209,7 +231,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::raft::types::LeaderId;
+    use crate::types::LeaderId;
 
     fn entry(term: u64, index: u64) -> Option<LogId> {
         Some(LogId::new(LeaderId { term, node_id: 1 }, index))

@@ -11,9 +11,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::ReplicaId;
-use crate::raft::disk::{is_full, named, replace_file};
-use crate::raft::types::Vote;
+use kvorum_topology::ReplicaId;
+
+use crate::disk::{is_full, named, replace_file};
+use crate::types::Vote;
 
 const FILE_NAME: &str = "election-timeout-ms";
 
@@ -39,7 +40,7 @@ pub fn wait_after_restart(promised: Duration) -> Duration {
 
 /// The election timeouts that decide how long a restarted replica waits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Timeouts {
+pub struct Timeouts {
     /// What `renew` has returned.
     pub promised: Duration,
     /// The maximum election timeout that the replica runs with now.
@@ -50,7 +51,7 @@ pub(crate) struct Timeouts {
 ///
 /// § The replica must not vote before `wait_after_restart`. If it followed an elected leader, openraft refuses votes
 /// for one election timeout from its own start, as if it had just had a heartbeat. The replica takes entries meanwhile.
-pub(crate) fn start_delay(own: ReplicaId, vote: Option<Vote>, Timeouts { promised, current }: Timeouts) -> Duration {
+pub fn start_delay(own: ReplicaId, vote: Option<Vote>, Timeouts { promised, current }: Timeouts) -> Duration {
     match vote {
         None => Duration::ZERO,
         Some(vote) if vote.committed && vote.leader_id.node_id != own.0 => {

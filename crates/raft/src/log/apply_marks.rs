@@ -23,14 +23,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Timestamp;
-use crate::collections::CollectTree;
-use crate::raft::disk::private_file;
-use crate::raft::log::format::LogKey;
-use crate::raft::log::node_log::Recovered;
+use crate::disk::private_file;
+use crate::log::format::LogKey;
+use crate::log::node_log::Recovered;
 
 const FILE: &str = "applying";
 const CELL_BYTES: usize = 1024;
@@ -43,7 +43,7 @@ const REPORTED_DEATHS_MIN: u32 = 2;
 
 /// An entry in which a process has died.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Suspect {
+pub struct Suspect {
     pub key: LogKey,
     pub index: u64,
     pub stamp: Timestamp,
@@ -53,7 +53,7 @@ pub(crate) struct Suspect {
 }
 
 /// The marks of one node.
-pub(crate) struct ApplyMarks {
+pub struct ApplyMarks {
     file: File,
     /// What the start found. A suspect's position is the number of its cell.
     suspects: Vec<Suspect>,
@@ -65,7 +65,7 @@ pub(crate) struct ApplyMarks {
 }
 
 /// One replica's part of the marks.
-pub(crate) struct ReplicaMarks {
+pub struct ReplicaMarks {
     node: Arc<ApplyMarks>,
     key: LogKey,
     cell: u64,
@@ -77,7 +77,7 @@ pub(crate) struct ReplicaMarks {
 }
 
 /// An entry that is marked until [`Marked::end`] is called.
-pub(crate) struct Marked<'a> {
+pub struct Marked<'a> {
     marks: &'a ReplicaMarks,
     index: u64,
     _turn: Option<MutexGuard<'a, ()>>,
@@ -146,12 +146,12 @@ impl ApplyMarks {
     }
 
     /// The entries that the node keeps dying in.
-    pub(crate) fn fatal_entries(&self) -> impl Iterator<Item = &Suspect> {
+    pub fn fatal_entries(&self) -> impl Iterator<Item = &Suspect> {
         self.suspects.iter().filter(|suspect| suspect.death_count >= REPORTED_DEATHS_MIN)
     }
 
     /// `last_index` is that of the last entry in the replica's log, if it has any.
-    pub(crate) fn of_replica(self: &Arc<Self>, key: LogKey, last_index: Option<u64>) -> ReplicaMarks {
+    pub fn of_replica(self: &Arc<Self>, key: LogKey, last_index: Option<u64>) -> ReplicaMarks {
         let own = (0..).zip(&self.suspects).filter(|(_, suspect)| suspect.key == key);
         let suspects: BTreeMap<u64, u64> = own.map(|(cell, suspect)| (suspect.index, cell)).collect_tree();
         let marked_count = if self.died_in_replay || !suspects.is_empty() { u64::MAX } else { LAST_ENTRY_COUNT };
@@ -175,16 +175,16 @@ impl ApplyMarks {
 
 impl ReplicaMarks {
     /// Has the next entry marked, whatever its size.
-    pub(crate) fn expect_long_entry(&self) {
+    pub fn expect_long_entry(&self) {
         self.from_index.store(0, Relaxed);
     }
 
     #[inline]
-    pub(crate) fn wants(&self, index: u64, entry_bytes: usize) -> bool {
+    pub fn wants(&self, index: u64, entry_bytes: usize) -> bool {
         index >= self.from_index.load(Relaxed) || entry_bytes >= LARGE_ENTRY_BYTES
     }
 
-    pub(crate) fn begin(&self, index: u64, stamp: Timestamp) -> Marked<'_> {
+    pub fn begin(&self, index: u64, stamp: Timestamp) -> Marked<'_> {
         let (node, mut watch) = (&*self.node, self.watch.lock());
         let Some(&cell) = watch.suspects.get(&index) else {
             let suspect = Suspect { key: self.key, index, stamp, death_count: 1, command: String::new() };
@@ -202,11 +202,11 @@ impl ReplicaMarks {
 
     /// Whether [`Self::note_op`] is to be called before each op of the current entry.
     #[inline]
-    pub(crate) fn is_tracing(&self) -> bool {
+    pub fn is_tracing(&self) -> bool {
         self.is_tracing.load(Relaxed)
     }
 
-    pub(crate) fn note_op(&self, mut command: String) {
+    pub fn note_op(&self, mut command: String) {
         if let Some((cell, suspect)) = &self.watch.lock().traced {
             command.truncate(command.floor_char_boundary(COMMAND_BYTES_MAX));
             self.node.write(*cell, Some(&Cell::Applying(Suspect { command, ..suspect.clone() })));
@@ -216,7 +216,7 @@ impl ReplicaMarks {
 
 impl Marked<'_> {
     /// Erases the mark of an entry that has been applied. `committed_index` is the latest that a leader has reported.
-    pub(crate) fn end(self, committed_index: u64) {
+    pub fn end(self, committed_index: u64) {
         let (Self { marks, index, .. }, mut watch) = (&self, self.marks.watch.lock());
         // An installed snapshot may have taken the replica past earlier suspects.
         while let Some(passed) = watch.suspects.first_entry().filter(|first| first.key() <= index) {
@@ -255,8 +255,9 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{GroupId, ReplicaId};
+
     use super::*;
-    use crate::cluster::{GroupId, ReplicaId};
 
     const KEY: LogKey = (GroupId(1), ReplicaId(4));
     const LAST_INDEX: u64 = 5000;

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::raft::log::disk::DiskFile;
+use crate::log::disk::DiskFile;
 
 /// Batches up to `lsn` are on the disk.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub struct BackgroundSync {
     results: Receiver<io::Result<Synced>>,
     under_way: bool,
     /// The simulation has no threads, so `request` syncs inline and sends the result here.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     at_once: Option<SyncSender<io::Result<Synced>>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -32,8 +32,8 @@ impl BackgroundSync {
     pub fn start() -> io::Result<Self> {
         let (requests, received) = sync_channel::<(Arc<dyn DiskFile>, u64)>(1);
         let (finished, results) = sync_channel(1);
-        #[cfg(test)]
-        if crate::clock::simulated::clocks().is_some() {
+        #[cfg(debug_assertions)]
+        if kvorum_runtime::clock::simulated::clocks().is_some() {
             return Ok(Self { requests: None, results, under_way: false, at_once: Some(finished), thread: None });
         }
         let serve = move || {
@@ -48,7 +48,7 @@ impl BackgroundSync {
             requests: Some(requests),
             results,
             under_way: false,
-            #[cfg(test)]
+            #[cfg(debug_assertions)]
             at_once: None,
             thread: Some(thread),
         })
@@ -59,7 +59,7 @@ impl BackgroundSync {
         if self.under_way {
             return;
         }
-        #[cfg(test)]
+        #[cfg(debug_assertions)]
         if let Some(finished) = &self.at_once {
             self.under_way = finished.try_send(sync(&**file, lsn)).is_ok();
             return;

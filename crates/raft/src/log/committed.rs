@@ -10,12 +10,12 @@ use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 
-use crate::raft::log::place::Found;
-use crate::raft::log::store::{GroupLog, READ_BYTES_MAX, read};
-use crate::raft::types::{Batch, Entry, LogId, TypeConfig};
+use crate::log::place::Found;
+use crate::log::store::{GroupLog, READ_BYTES_MAX, read};
+use crate::types::{Batch, Entry, LogId, TypeConfig};
 
 /// The entries of one apply, with each stub replaced by the entry in the log.
-pub(crate) struct Committed<S> {
+pub struct Committed<S> {
     log: GroupLog,
     stubs: S,
     /// The rest of the last read.

@@ -7,12 +7,12 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_runtime::platform;
 use parking_lot::Mutex;
 
-use crate::platform;
-use crate::raft::disk::private_file;
-use crate::raft::log::disk::DiskFile;
-use crate::raft::log::removal::mark_open;
+use crate::disk::private_file;
+use crate::log::disk::DiskFile;
+use crate::log::removal::mark_open;
 
 /// Alignment of the offsets, lengths and addresses of direct writes. It is a multiple of the usual disk block sizes.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -141,8 +141,9 @@ impl DiskFile for DirectFile {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::random::simulated::Chance;
+
     use super::*;
-    use crate::random::simulated::Chance;
 
     /// A temporary directory on disk, and another on a memory file system if the machine has one.
     fn directories() -> Vec<tempfile::TempDir> {

@@ -9,11 +9,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::platform;
-use crate::raft::disk::{create_directory, private_file, sync_directory};
-use crate::raft::log::direct::DirectFile;
-use crate::raft::log::history;
-use crate::raft::log::removal::{self, mark_open};
+use kvorum_runtime::platform;
+
+use crate::disk::{create_directory, private_file, sync_directory};
+use crate::log::direct::DirectFile;
+use crate::log::history;
+use crate::log::removal::{self, mark_open};
 
 pub trait Disk: std::fmt::Debug + Send + Sync {
     /// Creates the directory and any missing parents, and returns when they are durable.

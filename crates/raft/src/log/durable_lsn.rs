@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Boottime;
-use crate::raft::log::disk::{Disk, DiskFile};
-use crate::raft::log::error::LogError;
+use kvorum_runtime::clock::Boottime;
+
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::error::LogError;
 
 pub const FILE: &str = "durable-lsn";
 const INTERVAL: Duration = Duration::from_millis(100);

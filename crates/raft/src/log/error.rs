@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::raft::disk::{JOIN_OR_SALVAGE, is_crowded};
-use crate::raft::level::newer_format;
-use crate::raft::log::format::VERSION;
+use crate::disk::{JOIN_OR_SALVAGE, is_crowded};
+use crate::level::newer_format;
+use crate::log::format::VERSION;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {

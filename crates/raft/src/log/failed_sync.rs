@@ -9,7 +9,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::raft::log::disk::Disk;
+use crate::log::disk::Disk;
 
 pub const FILE: &str = "failed-sync";
 const TEXT: &[u8] = b"A sync of this log failed, and acknowledged writes may be missing from it.\n";

@@ -39,11 +39,11 @@
 //! Start and stop belong to no group; their group and replica are zero.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::{EntryPayload, LogId as RaftLogId};
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
-use crate::random;
+use crate::types::{Batch, Entry, LeaderId, LogId, Vote};
 
 pub const VERSION: u32 = 1;
 const SEGMENT_MAGIC: &[u8; 8] = b"KVORUMWL";
@@ -395,11 +395,11 @@ fn take_u64(bytes: &mut &[u8]) -> Result<u64, Malformed> {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use kvorum_topology::NodeId;
     use openraft::Membership;
 
     use super::*;
-    use crate::cluster::NodeId;
-    use crate::raft::types::Member;
+    use crate::types::Member;
 
     const SALT: Salt = Salt(77);
     const KEY: LogKey = (GroupId(3), ReplicaId(9));

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::raft::log::format::payload;
-use crate::raft::log::place::{Found, Piece, Place, SegmentFile};
-use crate::raft::types::{Entry, LogId};
+use crate::log::format::payload;
+use crate::log::place::{Found, Piece, Place, SegmentFile};
+use crate::types::{Entry, LogId};
 
 #[derive(Clone)]
 pub enum Held {

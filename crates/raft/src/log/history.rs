@@ -17,11 +17,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
 
-use crate::clock::Timestamp;
-use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
-use crate::raft::log::removal::{is_marked_open, remove, remove_directory};
+use crate::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
+use crate::log::removal::{is_marked_open, remove, remove_directory};
 
 pub const HISTORY_DIRECTORY: &str = "history";
 const SINCE_FILE: &str = "since";
@@ -31,7 +31,7 @@ const MARGIN_BYTES_MAX: u64 = 1 << 30;
 /// Held while `since` is removed or stored, so that a store cannot undo a removal that it has not seen.
 static SINCE_LOCK: Mutex<()> = Mutex::new(());
 
-pub(crate) struct History {
+pub struct History {
     /// The history folder of the segments, and that of the snapshots.
     folders: [PathBuf; 2],
     span: Duration,

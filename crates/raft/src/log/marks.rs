@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kvorum_runtime::collections::SortedMap;
 use parking_lot::Mutex;
 
-use crate::collections::SortedMap;
-use crate::raft::log::format::LogKey;
-use crate::raft::types::{LogId, Vote};
+use crate::log::format::LogKey;
+use crate::types::{LogId, Vote};
 
 /// One replica's state according to the records written so far. Each new segment starts with every replica's mark.
 ///

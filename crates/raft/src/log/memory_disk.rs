@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kvorum_runtime::random::simulated::Chance;
 use parking_lot::Mutex;
 
-use crate::raft::log::disk::{Disk, DiskFile};
-use crate::raft::log::removal::give_back;
-use crate::random::simulated::Chance;
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::removal::give_back;
 
 /// In a power failure, each sector is kept or lost as a whole.
 const SECTOR_BYTES: usize = 64;
@@ -101,13 +101,15 @@ impl MemoryDisk {
         state.capacity = bytes.map(|bytes| state.taken() + bytes);
     }
 
-    pub fn keep_no_space(&self) {
+    #[cfg(test)]
+    pub(crate) fn keep_no_space(&self) {
         self.0.lock().keeps_no_space = true;
     }
 
     /// Shrinks each retired file as `removal.rs` does, as if its thread ran at once. A new length reaches the disk
     /// without waiting for the removal.
-    pub fn shrink_retired_files(&self) {
+    #[cfg(test)]
+    pub(crate) fn shrink_retired_files(&self) {
         self.0.lock().shrinks_retired = true;
     }
 
@@ -117,13 +119,15 @@ impl MemoryDisk {
     }
 
     /// Every operation waits while `meanwhile` runs.
-    pub fn hold<R>(&self, meanwhile: impl FnOnce() -> R) -> R {
+    #[cfg(test)]
+    pub(crate) fn hold<R>(&self, meanwhile: impl FnOnce() -> R) -> R {
         let _held = self.0.lock();
         meanwhile()
     }
 
     /// Whether a power loss would lose written bytes of a segment.
-    pub fn has_unsynced(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn has_unsynced(&self) -> bool {
         let state = self.0.lock();
         let mut segments = state.names.iter().filter(|(path, _)| path.extension().is_some());
         segments.any(|(_, id)| !state.files[id].unsynced.is_empty())
@@ -155,7 +159,8 @@ impl MemoryDisk {
     }
 
     /// The disk after a power loss that keeps all writes, but brings back the files whose removal was not synced.
-    pub fn after_loss_of_removals(&self) -> Self {
+    #[cfg(test)]
+    pub(crate) fn after_loss_of_removals(&self) -> Self {
         self.after_loss(|| true)
     }
 
@@ -190,7 +195,8 @@ impl MemoryDisk {
     }
 
     /// Changes a file behind the log's back.
-    pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    #[cfg(test)]
+    pub(crate) fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.0.lock();
         let id = state.names[path];
         let file = state.files.get_mut(&id).expect("named files exist");

@@ -44,7 +44,7 @@ pub mod fuzzing;
 mod held;
 mod history;
 mod marks;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod memory_disk;
 mod node_log;
 mod place;
@@ -55,12 +55,12 @@ mod room;
 mod salvage;
 mod search;
 mod segments;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod simulated;
 mod space;
 mod spares;
 mod store;
-pub mod tail;
+pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -71,22 +71,23 @@ mod window;
 mod write_trace;
 mod writer;
 
-pub(crate) use apply_marks::{ReplicaMarks, Suspect};
-pub(crate) use committed::Committed;
-pub use disk::{Disk, DiskFile, RealDisk};
+pub use apply_marks::{ReplicaMarks, Suspect};
+pub use committed::Committed;
+pub(crate) use disk::DiskFile;
+pub use disk::{Disk, RealDisk};
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
 pub use format::{LogKey, Record, entries_of};
-pub(crate) use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
-#[cfg(test)]
+pub use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
+#[cfg(debug_assertions)]
 pub use memory_disk::{Fault, MemoryDisk};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
 pub use room::Room;
 pub use salvage::{Salvaged, StoredSegment, salvage};
 pub use segments::first_lsn;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use simulated::{SimulatedLog, SimulatedWriter};
 pub use space::{Space, watch_space};
 pub use store::{GroupLog, READ_BYTES_MAX, WRITTEN_AGAIN_MAX};
-pub(crate) use write_trace::WriteTrace;
+pub use write_trace::WriteTrace;

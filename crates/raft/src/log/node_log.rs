@@ -7,30 +7,30 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, ReplicaId};
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::planted::{self, Bug};
-use crate::raft::disk::{create_directory, private_file, sync_directory};
-use crate::raft::log::apply_marks::ApplyMarks;
-use crate::raft::log::disk::{Disk, RealDisk};
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{LogKey, Record, StartMark};
-use crate::raft::log::marks::{Mark, Marks, OldContents};
-use crate::raft::log::queue::{Item, Queue};
-use crate::raft::log::recover::{DroppedTail, Replayed, replay};
-use crate::raft::log::room::Room;
-use crate::raft::log::segments::{Segments, first_lsn};
-use crate::raft::log::spares::is_spare;
-use crate::raft::log::store::{Backing, GroupLog};
-use crate::raft::log::tail::Tail;
-use crate::raft::log::writer::Writer;
-use crate::raft::log::{durable_lsn, failed_sync};
-use crate::raft::types::LogId;
+use crate::disk::{create_directory, private_file, sync_directory};
+use crate::log::apply_marks::ApplyMarks;
+use crate::log::disk::{Disk, RealDisk};
+use crate::log::error::LogError;
+use crate::log::format::{LogKey, Record, StartMark};
+use crate::log::marks::{Mark, Marks, OldContents};
+use crate::log::queue::{Item, Queue};
+use crate::log::recover::{DroppedTail, Replayed, replay};
+use crate::log::room::Room;
+use crate::log::segments::{Segments, first_lsn};
+use crate::log::spares::is_spare;
+use crate::log::store::{Backing, GroupLog};
+use crate::log::tail::Tail;
+use crate::log::writer::Writer;
+use crate::log::{durable_lsn, failed_sync};
+use crate::types::LogId;
 
 const LOCK_FILE: &str = "lock";
 /// The most entries that an idle replica drops from memory at a time, since its next append waits for the same lock.
@@ -123,13 +123,15 @@ impl NodeLog {
     }
 
     /// Keeps other processes from opening the log while the returned file is open.
-    pub(crate) fn lock(directory: &Path) -> Result<File, LogError> {
+    #[doc(hidden)]
+    pub fn lock(directory: &Path) -> Result<File, LogError> {
         create_directory(directory).map_err(|error| LogError::io("create", directory, error))?;
         lock(directory)
     }
 
     /// Deletes the files of a log that is locked and not open. The directory stays, since it may be a mount point.
-    pub(crate) fn erase(directory: &Path) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn erase(directory: &Path) -> io::Result<()> {
         let is_own = |path: &Path| {
             first_lsn(path).is_some()
                 || is_spare(path)
@@ -219,7 +221,8 @@ impl NodeLog {
     }
 
     /// Keeps up to `bytes` of unneeded segments, to be written over.
-    pub(crate) fn reuse_segments(&self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn reuse_segments(&self, bytes: u64) {
         self.room.set_reusable_bytes(bytes);
     }
 
@@ -252,12 +255,14 @@ impl NodeLog {
     }
 
     /// `None` on a simulated disk, or if their file cannot be opened.
-    pub(crate) fn apply_marks(&self) -> Option<&Arc<ApplyMarks>> {
+    #[doc(hidden)]
+    pub fn apply_marks(&self) -> Option<&Arc<ApplyMarks>> {
         self.apply_marks.as_ref()
     }
 
     /// Lowers the limit on the entries that wait for the disk, and on the large entries that wait for apply.
-    pub(crate) fn limit_backlog(&self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn limit_backlog(&self, bytes: u64) {
         self.queue.lower_limit(bytes);
     }
 
@@ -355,7 +360,7 @@ pub(super) fn boot_id() -> Vec<u8> {
     // Tests set this variable to simulate a reboot.
     match std::env::var("KVORUM_TEST_BOOT_ID") {
         Ok(boot_id) => boot_id.into_bytes(),
-        Err(_) => crate::platform::boot_id(),
+        Err(_) => kvorum_runtime::platform::boot_id(),
     }
 }
 

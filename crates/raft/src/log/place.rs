@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use crate::raft::log::disk::DiskFile;
-use crate::raft::types::{Batch, Entry, LogId};
+use crate::log::disk::DiskFile;
+use crate::types::{Batch, Entry, LogId};
 
 /// An open segment. A deleted segment stays readable while a handle to it exists. Such handles are short-lived, because
 /// the segment's entries have been purged by then.

@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::NodeMetrics;
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 
 use super::write_trace::WriteTrace;
-use crate::collections::SortedMap;
-use crate::metrics::NodeMetrics;
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{LogKey, Record};
-use crate::raft::log::tail::entry_bytes;
-use crate::raft::types::{Entry, LogId, TypeConfig};
+use crate::log::error::LogError;
+use crate::log::format::{LogKey, Record};
+use crate::log::tail::entry_bytes;
+use crate::types::{Entry, LogId, TypeConfig};
 
 /// Limit on the bytes of entries that are appended but not yet written. The groups hold these entries in memory anyway;
 /// the limit bounds how far a slow disk may lag.
@@ -290,11 +290,11 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kvorum_topology::{GroupId, ReplicaId};
     use openraft::{EntryPayload, LogId as RaftLogId};
 
     use super::*;
-    use crate::cluster::{GroupId, ReplicaId};
-    use crate::raft::types::{Batch, LeaderId};
+    use crate::types::{Batch, LeaderId};
 
     const KEY: LogKey = (GroupId(1), ReplicaId(1));
 

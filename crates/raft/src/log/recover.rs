@@ -12,23 +12,24 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::collections::SortedMap;
-use crate::raft::log::disk::Disk;
-use crate::raft::log::durable_lsn;
-use crate::raft::log::error::LogError;
-use crate::raft::log::failed_sync;
-use crate::raft::log::format::{
+use kvorum_runtime::collections::SortedMap;
+
+use crate::log::disk::Disk;
+use crate::log::durable_lsn;
+use crate::log::error::LogError;
+use crate::log::failed_sync;
+use crate::log::format::{
     BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, payload,
     read_batch_header, read_segment_header, take_record, unseal,
 };
-use crate::raft::log::marks::{Highest, OldSegment, drop_from};
-use crate::raft::log::place::{Piece, Place, SegmentFile};
-use crate::raft::log::search::find_batch;
-use crate::raft::log::segments::{LogEnd, first_lsn};
-use crate::raft::log::tail::{Allowance, Tail};
-use crate::raft::log::window::Window;
-use crate::raft::log::writer::MOVED_BYTES_MIN;
-use crate::raft::types::{Entry, LogId};
+use crate::log::marks::{Highest, OldSegment, drop_from};
+use crate::log::place::{Piece, Place, SegmentFile};
+use crate::log::search::find_batch;
+use crate::log::segments::{LogEnd, first_lsn};
+use crate::log::tail::{Allowance, Tail};
+use crate::log::window::Window;
+use crate::log::writer::MOVED_BYTES_MIN;
+use crate::types::{Entry, LogId};
 
 /// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
 /// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a

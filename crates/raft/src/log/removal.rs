@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
 
-use crate::raft::log::disk::{Disk, RealDisk};
+use crate::log::disk::{Disk, RealDisk};
 
 /// Bytes freed per step.
 const STEP_BYTES: u64 = 1 << 20;

@@ -41,13 +41,13 @@ impl Default for Room {
 
 impl Room {
     #[cfg(test)]
-    pub fn spent() -> Self {
+    pub(crate) fn spent() -> Self {
         Self { ended: true.into(), spent: true.into(), ..Self::default() }
     }
 
     /// Records a measurement: the disk has `free` bytes and should keep `least`. A low disk recovers only at 1.25 times
     /// `least`, so that the state does not flap.
-    pub fn look(&self, free: u64, least: u64) {
+    pub(crate) fn look(&self, free: u64, least: u64) {
         let enough = if self.is_low() { least.saturating_add(least / 4) } else { least };
         self.least.store(least, Ordering::Release);
         self.free.store(free, Ordering::Release);
@@ -55,7 +55,7 @@ impl Room {
     }
 
     /// The disk's estimated free space, in bytes.
-    pub fn free(&self) -> u64 {
+    pub(crate) fn free(&self) -> u64 {
         self.free.load(Ordering::Acquire)
     }
 
@@ -64,7 +64,8 @@ impl Room {
         self.least.load(Ordering::Acquire)
     }
 
-    pub(crate) fn log_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Acquire)
     }
 
@@ -105,7 +106,7 @@ impl Room {
     }
 
     /// True while the log cannot reserve more space. Writes then use up the reserve.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
@@ -114,7 +115,7 @@ impl Room {
     }
 
     /// The disk has less free space than it should have.
-    pub fn is_low(&self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
         self.low.load(Ordering::Acquire)
     }
 
@@ -125,13 +126,14 @@ impl Room {
     }
 
     /// Resolves when the disk becomes low. Supports only one waiter.
+    #[doc(hidden)]
     pub async fn lowered(&self) {
         self.lowered.notified().await;
     }
 
     /// True once half of the reserve is used. The other half is kept for records that keep groups alive, above all
     /// votes.
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.spent.load(Ordering::Acquire)
     }
 

@@ -10,19 +10,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_runtime::collections::SortedMap;
 use openraft::EntryPayload;
 
-use crate::collections::SortedMap;
-use crate::raft::log::disk::DiskFile;
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{
+use crate::log::disk::DiskFile;
+use crate::log::error::LogError;
+use crate::log::format::{
     BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SealedBatch, SegmentHeader, payload,
     read_segment_header, take_record, unchecked_salt, unseal,
 };
-use crate::raft::log::place::SegmentFile;
-use crate::raft::log::search::find_batch;
-use crate::raft::log::window::{READ_BYTES, Window};
-use crate::raft::types::{Batch, Entry, LogId};
+use crate::log::place::SegmentFile;
+use crate::log::search::find_batch;
+use crate::log::window::{READ_BYTES, Window};
+use crate::types::{Batch, Entry, LogId};
 
 pub struct StoredSegment {
     file: SegmentFile,

@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use crc32fast::Hasher;
 
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{BATCH_HEADER_BYTES, BatchHeader, Salt, batch_offsets, checksum, read_batch_header};
-use crate::raft::log::window::{READ_BYTES, Window};
+use crate::log::error::LogError;
+use crate::log::format::{BATCH_HEADER_BYTES, BatchHeader, Salt, batch_offsets, checksum, read_batch_header};
+use crate::log::window::{READ_BYTES, Window};
 
 /// The checksum of a prefix is stored at every multiple of this length.
 const STEP_BYTES: usize = 1024;
@@ -83,9 +83,9 @@ impl<'a> Beginnings<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::log::format::seal;
-    use crate::raft::log::place::SegmentFile;
-    use crate::raft::log::{Disk, MemoryDisk};
+    use crate::log::format::seal;
+    use crate::log::place::SegmentFile;
+    use crate::log::{Disk, MemoryDisk};
 
     #[test]
     fn a_batch_is_found_across_the_ends_of_steps_and_reads_and_only_with_its_salt() {

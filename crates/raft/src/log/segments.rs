@@ -12,27 +12,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::LogMetrics;
+use kvorum_runtime::planted::{self, Bug};
 
-use crate::clock::Boottime;
-use crate::collections::SortedMap;
-use crate::metrics::LogMetrics;
-use crate::planted::{self, Bug};
-use crate::raft::blocking::rest;
-use crate::raft::disk::is_crowded;
-use crate::raft::log::background_sync::{BackgroundSync, Synced};
-use crate::raft::log::direct::BLOCK_BYTES;
-use crate::raft::log::disk::{Disk, DiskFile};
-use crate::raft::log::durable_lsn::DurableLsn;
-use crate::raft::log::error::LogError;
-use crate::raft::log::failed_sync;
-use crate::raft::log::format::{
+use crate::blocking::rest;
+use crate::disk::is_crowded;
+use crate::log::background_sync::{BackgroundSync, Synced};
+use crate::log::direct::BLOCK_BYTES;
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::durable_lsn::DurableLsn;
+use crate::log::error::LogError;
+use crate::log::failed_sync;
+use crate::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, LogKey, Record, Salt, StartMark, put_record, seal, segment_header,
 };
-use crate::raft::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
-use crate::raft::log::node_log::{Fsync, LogOptions};
-use crate::raft::log::place::SegmentFile;
-use crate::raft::log::room::Room;
-use crate::raft::log::spares::Spares;
+use crate::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
+use crate::log::node_log::{Fsync, LogOptions};
+use crate::log::place::SegmentFile;
+use crate::log::room::Room;
+use crate::log::spares::Spares;
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

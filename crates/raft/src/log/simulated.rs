@@ -4,12 +4,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_runtime::random::simulated::Chance;
+
 use super::disk::Disk;
 use super::error::LogError;
 use super::memory_disk::{Fault, MemoryDisk};
 use super::node_log::{LogOptions, NodeLog, Recovered};
 use super::writer::Writer;
-use crate::random::simulated::Chance;
 
 /// One simulated machine's disk, which outlives the machine's processes.
 #[derive(Default)]

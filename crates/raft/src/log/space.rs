@@ -18,18 +18,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_topology::{DiskSpace, GroupId, NodeId, ReplicaId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::metrics::NodeMetrics;
-use crate::raft::batch::CHUNK_BYTES_MAX;
-use crate::raft::blocking::blocking;
-use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY};
-use crate::raft::log::{Disk, RealDisk, Room};
-use crate::raft::types::StoredMembership;
+use crate::batch::CHUNK_BYTES_MAX;
+use crate::blocking::blocking;
+use crate::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY};
+use crate::log::{Disk, RealDisk, Room};
+use crate::types::StoredMembership;
 
 /// Requests below this size are not checked against the free space, because the log's reserve covers them.
 const LARGE_BYTES_MIN: u64 = 1 << 20;
@@ -50,7 +50,8 @@ pub struct Space {
     /// The state that each connected peer last announced.
     peers: Mutex<SortedMap<NodeId, DiskSpace>>,
     /// How far back `--history` reaches on this disk; `None` if it is off.
-    pub(crate) history_seconds: Mutex<Option<u64>>,
+    #[doc(hidden)]
+    pub history_seconds: Mutex<Option<u64>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -93,12 +94,14 @@ impl Space {
     }
 
     /// `None` if the disk is not measured, as on a node that keeps no data there.
-    pub(crate) fn free_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
         Some(self.folders_free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
 
     /// How many bytes the log and the snapshots may add before this node is short of space.
-    pub(crate) fn spare_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn spare_bytes(&self) -> u64 {
         let free = self.room.free().min(self.folders_free.load(Ordering::Relaxed));
         if self.is_short() { 0 } else { free.saturating_sub(self.room.least()) }
     }
@@ -276,7 +279,7 @@ pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
 mod tests {
     use super::DiskSpace::{Ended, Enough, Low, Tight};
     use super::*;
-    use crate::raft::types::tests::membership;
+    use crate::types::fixture::membership;
 
     const OWN: ReplicaId = ReplicaId(1);
 

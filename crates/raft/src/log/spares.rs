@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Boottime;
-use crate::raft::log::disk::{Disk, DiskFile};
-use crate::raft::log::error::LogError;
+use kvorum_runtime::clock::Boottime;
+
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::error::LogError;
 
 const EXTENSION: &str = "spare";
 /// A log that is written so slowly gains nothing from a spare, which still holds deleted data.

@@ -11,23 +11,23 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures_util::{Stream, StreamExt, stream};
+use kvorum_runtime::planted::{self, Bug};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::write_trace::TracedEntries;
-use crate::planted::{self, Bug};
-use crate::raft::blocking::blocking;
-use crate::raft::disk::JOIN_OR_SALVAGE;
-use crate::raft::lease::LeaseCell;
-use crate::raft::log::committed::stub;
-use crate::raft::log::format::{LogKey, Record, put_entry};
-use crate::raft::log::place::Found;
-use crate::raft::log::queue::{Item, Queue, Waiter};
-use crate::raft::log::segments::RESERVE_BYTES;
-use crate::raft::log::tail::{Allowance, Gap, Tail, found_bytes};
-use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
+use crate::blocking::blocking;
+use crate::disk::JOIN_OR_SALVAGE;
+use crate::lease::LeaseCell;
+use crate::log::committed::stub;
+use crate::log::format::{LogKey, Record, put_entry};
+use crate::log::place::Found;
+use crate::log::queue::{Item, Queue, Waiter};
+use crate::log::segments::RESERVE_BYTES;
+use crate::log::tail::{Allowance, Gap, Tail, found_bytes};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
 pub const READ_BYTES_MAX: u64 = 1 << 20;
@@ -49,7 +49,8 @@ pub struct GroupLog {
     /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
     /// The sampled writes that wait to hear of their append and their commit.
-    pub(crate) traced: Arc<TracedEntries>,
+    #[doc(hidden)]
+    pub traced: Arc<TracedEntries>,
 }
 
 /// Where a log's records are stored, in addition to the tail in memory.
@@ -73,12 +74,14 @@ impl GroupLog {
     ///
     /// § At a start it reads the log for ids and memberships, 64 entries at a time. Their payloads could take more
     /// memory than a full node has.
-    pub(crate) fn for_raft(&self) -> Self {
+    #[doc(hidden)]
+    pub fn for_raft(&self) -> Self {
         Self { gives_stubs: true, ..self.clone() }
     }
 
     /// How many entries with a batch have been appended since the log was opened.
-    pub(crate) fn batch_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn batch_count(&self) -> u64 {
         self.tail.lock().batch_count
     }
 
@@ -92,7 +95,8 @@ impl GroupLog {
     }
 
     /// How many entries are not purged.
-    pub(crate) fn entry_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn entry_count(&self) -> u64 {
         self.tail.lock().entry_count()
     }
 
@@ -101,12 +105,14 @@ impl GroupLog {
         self.tail.lock().resident_bytes()
     }
 
-    pub(crate) fn is_on_disk(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_on_disk(&self) -> bool {
         matches!(self.backing, Backing::Disk(_))
     }
 
     /// Drops from memory all entries that can be read back.
-    pub(crate) fn drop_payloads(&self) {
+    #[doc(hidden)]
+    pub fn drop_payloads(&self) {
         self.tail.lock().move_to_disk(Allowance { applied_bytes: 0, bytes: 0, large_bytes: 0 }, usize::MAX);
     }
 
@@ -120,12 +126,14 @@ impl GroupLog {
         self.tail.lock().bytes_from(index)
     }
 
-    pub(crate) fn entry_bytes(&self, index: u64) -> u64 {
+    #[doc(hidden)]
+    pub fn entry_bytes(&self, index: u64) -> u64 {
         self.tail.lock().range(index, index + 1).next().map_or(0, |found| found_bytes(&found))
     }
 
     /// `None` unless the log holds this entry.
-    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn term_at(&self, index: u64) -> Option<u64> {
         self.tail.lock().range(index, index.saturating_add(1)).next().map(|found| found.log_id().leader_id.term)
     }
 
@@ -225,7 +233,8 @@ impl GroupLog {
         entries.iter().for_each(|entry| put_entry(out, self.key, entry));
     }
 
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
     pub fn snapshot(&self) -> Option<LogId> {
         self.tail.lock().snapshot
     }

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use crate::raft::log::format::payload;
-use crate::raft::log::held::Held;
-use crate::raft::log::place::{Found, Place};
-use crate::raft::types::{Entry, LogId, Vote};
+use crate::log::format::payload;
+use crate::log::held::Held;
+use crate::log::place::{Found, Place};
+use crate::types::{Entry, LogId, Vote};
 
 /// Bytes charged per entry, in addition to its payload, while it is queued or read.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -285,7 +285,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::raft::types::{Batch, LeaderId};
+    use crate::types::{Batch, LeaderId};
 
     const EACH: u64 = 1000;
 

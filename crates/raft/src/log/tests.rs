@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::writer::BATCH_BYTES;
 use super::*;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
+use crate::types::{Batch, Entry, LeaderId, LogId, Vote};
 
 const OPTIONS: LogOptions =
     LogOptions { fsync: Fsync::Always, segment_bytes: 64 << 20, accept_loss: false, memory_bytes: 3000 };

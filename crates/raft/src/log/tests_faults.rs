@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use kvorum_runtime::random::simulated::Chance;
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, Membership};
@@ -26,9 +28,7 @@ use super::memory_disk::{Fault, MemoryDisk};
 use super::recover::replay;
 use super::writer::PART_BYTES;
 use super::*;
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Member, TypeConfig, Vote};
-use crate::random::simulated::Chance;
+use crate::types::{Batch, Entry, LeaderId, LogId, Member, TypeConfig, Vote};
 
 const DIRECTORY: &str = "/log";
 const KEYS: [LogKey; 3] = [(GroupId(0), ReplicaId(0)), (GroupId(1), ReplicaId(4)), (GroupId(1), ReplicaId(5))];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -15,8 +16,7 @@ use super::place::{Found, Piece, Place, SegmentFile};
 use super::tail::{Allowance, LARGE_KEPT, Tail};
 use super::writer::{BATCH_BYTES, MOVED_BYTES_MIN, PART_BYTES};
 use super::*;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId};
+use crate::types::{Batch, Entry, LeaderId, LogId};
 
 const MEMORY_BYTES: u64 = 5000;
 const OPTIONS: LogOptions =

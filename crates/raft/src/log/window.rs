@@ -1,8 +1,8 @@
 //! Reads a segment a piece at a time, so that a start needs far less memory than a segment's size.
 
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{BATCH_HEADER_BYTES, read_batch_header};
-use crate::raft::log::place::SegmentFile;
+use crate::log::error::LogError;
+use crate::log::format::{BATCH_HEADER_BYTES, read_batch_header};
+use crate::log::place::SegmentFile;
 
 /// The usual size of one read.
 pub const READ_BYTES: usize = 1 << 20;

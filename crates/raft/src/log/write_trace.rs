@@ -6,20 +6,20 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::metrics::StageTimes;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use crate::clock::Boottime;
-use crate::metrics::StageTimes;
-use crate::raft::batch;
-use crate::raft::types::{Entry, LeaderId, LogId};
+use crate::batch;
+use crate::types::{Entry, LeaderId, LogId};
 
 /// Limit on the traces of one replica between proposal and commit. A further trace gets no result.
 const UNDER_WAY_MAX: usize = 256;
 
 /// The trace of one chunk, shared by its connection, the log's thread and the group's tasks.
 #[derive(Debug, Default)]
-pub(crate) struct WriteTrace {
+pub struct WriteTrace {
     proposed: OnceLock<Boottime>,
     stored: OnceLock<Boottime>,
     committed: OnceLock<Boottime>,
@@ -28,7 +28,7 @@ pub(crate) struct WriteTrace {
 
 /// One replica's traces that are proposed and not yet committed. The log looks them up by their entries.
 #[derive(Debug, Default)]
-pub(crate) struct TracedEntries {
+pub struct TracedEntries {
     is_in_use: AtomicBool,
     under_way: Mutex<Vec<Traced>>,
 }
@@ -52,12 +52,12 @@ impl WriteTrace {
     }
 
     /// On the direct path (`group/proposer/open_entry.rs`), a write waits for neither a disk nor peers.
-    pub(crate) fn note_direct(&self) {
+    pub fn note_direct(&self) {
         let now = Boottime::now();
         [&self.proposed, &self.stored, &self.committed].into_iter().for_each(|time| _ = time.get_or_init(|| now));
     }
 
-    pub(crate) fn note_applied(&self) {
+    pub fn note_applied(&self) {
         note(&self.applied);
     }
 
@@ -125,9 +125,10 @@ impl TracedEntries {
 mod tests {
     use std::time::Duration;
 
+    use kvorum_runtime::clock::Timestamp;
+
     use super::*;
-    use crate::clock::Timestamp;
-    use crate::raft::batch::{BatchHeader, BatchKind, Origin};
+    use crate::batch::{BatchHeader, BatchKind, Origin};
 
     #[test]
     fn the_stages_add_up_in_whatever_order_the_disk_and_the_quorum_answer() {

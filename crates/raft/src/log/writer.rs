@@ -9,25 +9,23 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::collections::SortedMap;
-use crate::planted::{self, Bug};
-use crate::raft::batch;
-use crate::raft::blocking::rest;
-use crate::raft::log::error::LogError;
-use crate::raft::log::format::{
-    BATCH_HEADER_BYTES, LogKey, Record, payload, put_entry, put_part, put_record, put_rest,
-};
-use crate::raft::log::marks::Marks;
-use crate::raft::log::node_log::{Fsync, Tails};
-use crate::raft::log::place::{Piece, Place};
-use crate::raft::log::queue::{Item, Lanes, Next, Queue, Waiter};
-use crate::raft::log::segments::{ROOM_INTERVAL, Segments};
-use crate::raft::log::tail::{Allowance, LARGE_KEPT_BYTES, entry_bytes};
-use crate::raft::types::{Entry, LogId};
+use crate::batch;
+use crate::blocking::rest;
+use crate::log::error::LogError;
+use crate::log::format::{BATCH_HEADER_BYTES, LogKey, Record, payload, put_entry, put_part, put_record, put_rest};
+use crate::log::marks::Marks;
+use crate::log::node_log::{Fsync, Tails};
+use crate::log::place::{Piece, Place};
+use crate::log::queue::{Item, Lanes, Next, Queue, Waiter};
+use crate::log::segments::{ROOM_INTERVAL, Segments};
+use crate::log::tail::{Allowance, LARGE_KEPT_BYTES, entry_bytes};
+use crate::types::{Entry, LogId};
 
 /// Bytes of one batch, divided equally between the replicas. A replica's last item may exceed its share by up to
 /// `PART_BYTES`.
@@ -139,7 +137,7 @@ impl Writer {
     }
 
     /// Runs one round of the thread's loop, for the simulation, which has no threads. False once the log has ended.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     pub fn step(&mut self) -> bool {
         if self.queue.take(&mut self.held, Some(std::time::Duration::ZERO)) == Next::Close {
             self.end(Ok(()));

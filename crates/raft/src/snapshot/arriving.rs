@@ -6,12 +6,12 @@ use std::path::Path;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-use crate::raft::snapshot::io::{BLOCK_BYTES_MAX, SnapshotReader};
+use crate::snapshot::io::{BLOCK_BYTES_MAX, SnapshotReader};
 
 /// The length of the magic, of a block's head and of an end mark.
 const MARK_BYTES: usize = 8;
 
-pub(crate) struct Arriving {
+pub struct Arriving {
     chunks: mpsc::Receiver<Bytes>,
     /// What is left of the last chunk.
     rest: Bytes,
@@ -75,7 +75,7 @@ impl Arriving {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::snapshot::io::{put_block, put_end, put_magic};
+    use crate::snapshot::io::{put_block, put_end, put_magic};
 
     async fn blocks_of(bytes: &[u8], chunk_bytes: usize) -> io::Result<Vec<Bytes>> {
         let (sender, chunks) = mpsc::channel(100);

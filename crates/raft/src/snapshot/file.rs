@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use bytes::BytesMut;
 use openraft::EntryPayload;
 
-use crate::raft::blocking::blocking;
-use crate::raft::log::GroupLog;
-use crate::raft::snapshot::in_memory::InMemory;
-use crate::raft::snapshot::io::{put_block, put_end};
-use crate::raft::types::{Entry, LogId};
+use crate::blocking::blocking;
+use crate::log::GroupLog;
+use crate::snapshot::in_memory::InMemory;
+use crate::snapshot::io::{put_block, put_end};
+use crate::types::{Entry, LogId};
 
 /// An upper bound on the bytes that an entry takes in a block, in addition to its ops.
 const ENTRY_HEAD_BYTES_MAX: usize = 128;
@@ -37,7 +37,8 @@ impl SnapshotFile {
         Self { path, len, behind: None, in_memory: None }
     }
 
-    pub(crate) fn of_memory(content: InMemory) -> Self {
+    #[doc(hidden)]
+    pub fn of_memory(content: InMemory) -> Self {
         Self { in_memory: Some(content), ..Self::new(PathBuf::new(), 0) }
     }
 }
@@ -53,21 +54,23 @@ pub struct EntriesBehind {
 
 impl EntriesBehind {
     /// The entries from just after `after` through `last`. They must all be applied.
+    #[doc(hidden)]
     pub fn new(log: GroupLog, after: Option<LogId>, last: LogId) -> Self {
         Self { log, next: after.map_or(0, |after| after.index + 1), last: last.index, blocks: 0 }
     }
 
     /// The index of the entry before the first unread one.
-    pub fn after(&self) -> u64 {
+    pub(crate) fn after(&self) -> u64 {
         self.next.saturating_sub(1)
     }
 
     /// The approximate size of the unread entries.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.log.bytes_from(self.next)
     }
 
     /// Returns the next bytes of the part, or `None` at its end. Fails if an entry has been purged.
+    #[doc(hidden)]
     pub async fn read(&mut self) -> io::Result<Option<BytesMut>> {
         let mut out = BytesMut::new();
         if self.next > self.last {

@@ -13,11 +13,11 @@ use std::time::Duration;
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 
-use crate::raft::blocking::blocking;
-use crate::raft::disk::{is_crowded, is_full, named};
-use crate::raft::log::Disk;
-use crate::raft::snapshot::file::SnapshotFile;
-use crate::raft::types::{SnapshotMeta, TypeConfig};
+use crate::blocking::blocking;
+use crate::disk::{is_crowded, is_full, named};
+use crate::log::Disk;
+use crate::snapshot::file::SnapshotFile;
+use crate::types::{SnapshotMeta, TypeConfig};
 
 /// How often a snapshot that found no space checks for more.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

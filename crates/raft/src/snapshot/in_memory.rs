@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::raft::types::{LogId, SnapshotMeta};
+use crate::types::{LogId, SnapshotMeta};
 
 /// Marks a snapshot that has no bytes of its own, because it is the state of a [`LiveReplica`].
 #[derive(Debug, Clone, Copy)]

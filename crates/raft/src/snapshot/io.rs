@@ -19,17 +19,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use kvorum_topology::FIRST_LEVEL;
 
-use crate::cluster::FIRST_LEVEL;
-use crate::raft::disk::JOIN_OR_SALVAGE;
-use crate::raft::level::{known_level, newer_format, version_in_magic};
-use crate::raft::log::{Disk, DiskFile};
+use crate::disk::JOIN_OR_SALVAGE;
+use crate::level::{known_level, newer_format, version_in_magic};
+use crate::log::{Disk, DiskFile};
 
 const NAME: &[u8; 6] = b"KVSNAP";
 /// The magic that a file starts with until `SnapshotWriter::finish` sets the version.
 const MAGIC: &[u8; 8] = b"KVSNAP01";
 /// A block holds at most one large value and its key: 512 MB plus slack.
-pub(crate) const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
+pub const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Limit on a snapshot's unsynced bytes in the page cache. The log's next sync, and so every client, waits for whatever
@@ -156,7 +156,7 @@ impl SnapshotReader {
     }
 
     /// `path` names the source in errors.
-    pub fn new(source: Box<dyn Read + Send>, path: &Path) -> io::Result<Self> {
+    pub(crate) fn new(source: Box<dyn Read + Send>, path: &Path) -> io::Result<Self> {
         Self::begin(source, path, Some(JOIN_OR_SALVAGE))
     }
 
@@ -256,7 +256,7 @@ fn unreadable(path: &Path, error: &io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::log::RealDisk;
+    use crate::log::RealDisk;
 
     fn write(path: &Path, blocks: &[&[u8]]) -> u64 {
         let mut writer = SnapshotWriter::create(&RealDisk, path).expect("creates");

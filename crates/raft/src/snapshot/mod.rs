@@ -12,11 +12,11 @@ mod io;
 mod permits;
 mod threshold;
 
-pub(crate) use arriving::Arriving;
+pub use arriving::Arriving;
 pub use file::{EntriesBehind, SnapshotFile};
 pub use files::{GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
 pub use in_memory::{InMemory, LiveOutput, LiveReplica};
-pub(crate) use io::BLOCK_BYTES_MAX;
-pub use io::{SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify, write_in_steps};
+pub(crate) use io::write_in_steps;
+pub use io::{BLOCK_BYTES_MAX, SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify};
 pub use permits::SnapshotTurns;
-pub(crate) use threshold::{DiskPlan, LogSize, SnapshotThreshold};
+pub use threshold::{DiskPlan, LogSize, SnapshotThreshold};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::raft::snapshot::threshold::SnapshotThreshold;
+use crate::snapshot::threshold::SnapshotThreshold;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,7 +27,8 @@ impl SnapshotTurns {
     }
 
     /// The same turns, for the replica that has this threshold.
-    pub(crate) fn with_threshold(self, threshold: Arc<SnapshotThreshold>) -> Self {
+    #[doc(hidden)]
+    pub fn with_threshold(self, threshold: Arc<SnapshotThreshold>) -> Self {
         Self { threshold, ..self }
     }
 
@@ -70,7 +71,7 @@ mod tests {
     use futures_util::poll;
 
     use super::*;
-    use crate::raft::snapshot::threshold::LogSize;
+    use crate::snapshot::threshold::LogSize;
 
     #[test]
     fn a_log_is_full_at_twice_its_replicas_threshold() {

@@ -14,7 +14,7 @@ const SNAPSHOT_BYTES_PER_ENTRY: u64 = 2048;
 
 /// The part of a replica's threshold that follows its data. It counts only where it exceeds `--log-bytes-max`.
 #[derive(Debug)]
-pub(crate) struct SnapshotThreshold {
+pub struct SnapshotThreshold {
     /// The size of the newest snapshot file, or 0 if there is none.
     file_bytes: AtomicU64,
     /// The highest threshold that the disk has room for; see [`DiskPlan`].
@@ -24,14 +24,14 @@ pub(crate) struct SnapshotThreshold {
 
 /// The entries of a replica's log that are not purged.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogSize {
+pub struct LogSize {
     pub bytes: u64,
     pub entry_count: u64,
 }
 
 /// Divides a node's disk between the logs of its replicas.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct DiskPlan {
+pub struct DiskPlan {
     /// Free space above `--disk-free-min`.
     pub spare_bytes: u64,
     /// The size of the log's files.
@@ -87,7 +87,7 @@ impl DiskPlan {
     }
 
     /// What all logs together may take.
-    pub(crate) fn log_room_bytes(&self) -> u64 {
+    pub fn log_room_bytes(&self) -> u64 {
         if self.spare_bytes == 0 {
             return 0;
         }

@@ -20,7 +20,7 @@ use super::heartbeats::{self, Answer, PROMISE_LEVEL};
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
-use crate::raft::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 /// Limit on the requests that wait for the Raft core. A sender keeps at most 64 in flight, but may restart its stream.
 const APPENDS_WAITING_MAX: usize = 256;
@@ -147,7 +147,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::raft::types::{Batch, Entry, LeaderId};
+    use crate::types::{Batch, Entry, LeaderId};
 
     #[test]
     fn a_commit_counts_as_far_as_its_entries_are_here() {

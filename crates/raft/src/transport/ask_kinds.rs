@@ -1,7 +1,7 @@
 //! The kinds of question that `Transport::ask` carries, each with its number on the wire and the feature level that
 //! introduced it. Numbers are never reused. `replication/answers.rs` hands each to the part that answers it.
 
-use crate::cluster::LATEST_LEVEL;
+use kvorum_topology::LATEST_LEVEL;
 
 macro_rules! ask_kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal, level $level:literal;)*) => {

@@ -12,13 +12,13 @@
 //! member's address from relaying the challenge to another member. The frames that follow are protected only by TLS.
 
 use hmac::{Hmac, KeyInit, Mac};
+use kvorum_runtime::random;
+use kvorum_topology::{ClusterKey, NodeId};
 use sha2::Sha256;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::errors::LinkError;
 use super::wire::Duplex;
-use crate::cluster::{ClusterKey, NodeId};
-use crate::random;
 
 pub const MAGIC: &[u8; 8] = b"KVAUTH\r\n";
 const DIALLER: &[u8] = b"kvorum peer dialler";

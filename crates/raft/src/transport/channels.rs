@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use kvorum_runtime::ledger::{Ledger, signed};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::channel_frames::{ChannelFrame, ChannelId, Piece};
 use super::errors::LinkError;
 use super::link::Link;
-use crate::ledger::{Ledger, signed};
 
 /// The largest message: a reply of 1 GiB that follows another 1 GiB of replies, plus slack.
 pub const CHANNEL_BYTES_MAX: usize = (2 << 30) + (64 << 20);
@@ -64,7 +64,7 @@ pub struct Channels {
 
 /// What is under way on all channels with one peer. The server layer counts and bounds it.
 #[derive(Debug, Default)]
-pub(crate) struct ChannelLoad {
+pub struct ChannelLoad {
     /// This node's unannounced calls, and how much of them the peer has allowed.
     pub call_bytes: AtomicUsize,
     pub call_bytes_max: AtomicUsize,
@@ -115,22 +115,26 @@ impl Channel {
         &self.sender
     }
 
-    pub(crate) fn load(&self) -> &Arc<ChannelLoad> {
+    #[doc(hidden)]
+    pub fn load(&self) -> &Arc<ChannelLoad> {
         &self.sender.link.channels.load
     }
 
     /// The channel's number. Numbers ascend in the order in which a node opens its channels to one peer.
-    pub(crate) fn number(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn number(&self) -> u64 {
         self.sender.id.number
     }
 
     /// The worker that runs the channel's link, if that is a side link.
-    pub(crate) fn worker(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn worker(&self) -> Option<usize> {
         self.sender.link.worker
     }
 
     /// Says that the other end holds state, so that a channel on another link cannot replace this one.
-    pub(crate) fn pin(&mut self) {
+    #[doc(hidden)]
+    pub fn pin(&mut self) {
         self.is_pinned = true;
     }
 
@@ -140,7 +144,8 @@ impl Channel {
     }
 
     /// Whether the peer's release knows this feature level.
-    pub(crate) fn carries(&self, level: u16) -> bool {
+    #[doc(hidden)]
+    pub fn carries(&self, level: u16) -> bool {
         self.sender.link.carries(level)
     }
 

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::errors::{LinkError, Refusal};
 use super::lanes::Body;
-use crate::raft::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
+use crate::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
 
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 /// An append's answer as the protocol carries it, without openraft's hint on where two logs diverge.
@@ -213,7 +213,7 @@ pub struct SnapshotBegin {
     /// The snapshot's approximate size in bytes.
     pub len: u64,
     pub vote: Vote,
-    pub meta: crate::raft::types::SnapshotMeta,
+    pub meta: crate::types::SnapshotMeta,
 }
 
 impl SnapshotBegin {
@@ -365,13 +365,13 @@ impl Input {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use kvorum_topology::NodeId;
     use openraft::StoredMembership;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::cluster::NodeId;
-    use crate::raft::transport::lanes::{Lanes, Outgoing};
-    use crate::raft::types::SnapshotMeta;
+    use crate::transport::lanes::{Lanes, Outgoing};
+    use crate::types::SnapshotMeta;
 
     fn bytes_of(body: Body) -> Bytes {
         let (mut lanes, mut out) = (Lanes::default(), Outgoing::default());

@@ -103,10 +103,10 @@ impl WrittenFrames {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, BytesMut};
+    use kvorum_topology::{GroupId, ReplicaId};
 
     use super::*;
-    use crate::cluster::{GroupId, ReplicaId};
-    use crate::raft::transport::frame::Header;
+    use crate::transport::frame::Header;
 
     fn header(kind: Kind) -> Header {
         Header { kind, group: GroupId(2), target: ReplicaId(3), request: 7 }

@@ -8,6 +8,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_config::ConfigTable;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::hash_secret::HashSecret;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::metrics::PubsubMetrics;
+use kvorum_topology::{ClusterId, GroupId, KeyState, NodeId, ReplicaId};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, Raft};
 use parking_lot::{Mutex, RwLock};
@@ -32,18 +38,12 @@ use super::tasks::Tasks;
 use super::throttle::Throttle;
 use super::whereabouts::Source;
 use super::wire::Wire;
-use crate::cluster::{ClusterId, GroupId, KeyState, NodeId, ReplicaId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::config::ConfigTable;
-use crate::hash_secret::HashSecret;
-use crate::ledger::Ledger;
-use crate::metrics::PubsubMetrics;
-use crate::raft::batch::level_of;
-use crate::raft::lease::{Acks, Progress};
-use crate::raft::level::known_level;
-use crate::raft::log::{Disk, Room};
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::types::{Entry, TypeConfig};
+use crate::batch::level_of;
+use crate::lease::{Acks, Progress};
+use crate::level::known_level;
+use crate::log::{Disk, Room};
+use crate::snapshot::SnapshotFile;
+use crate::types::{Entry, TypeConfig};
 
 /// The largest body of an `ask`, of its answer, or of a hint. Each must fit in one frame.
 pub const ASK_BYTES_MAX: usize = FRAGMENT_BYTES_MAX - 64;
@@ -152,7 +152,8 @@ impl Transport {
     }
 
     /// § A node that listens needs its ledger from the first connection on. A leader may send a large entry at once.
-    pub(crate) fn start_within(
+    #[doc(hidden)]
+    pub fn start_within(
         ledger: Option<Arc<Ledger>>,
         wire: Arc<dyn Wire>,
         config: TransportConfig,
@@ -210,7 +211,8 @@ impl Transport {
     }
 
     /// Has queues and snapshots take their memory from the node's ledger.
-    pub(crate) fn use_ledger(&self, ledger: &Arc<Ledger>) {
+    #[doc(hidden)]
+    pub fn use_ledger(&self, ledger: &Arc<Ledger>) {
         self.shared.ledger.get_or_init(|| ledger.clone());
     }
 
@@ -249,7 +251,8 @@ impl Transport {
     }
 
     /// Records where another server is connected to peers. Those that have no connection here are dialled there too.
-    pub(crate) fn hear_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
+    #[doc(hidden)]
+    pub fn hear_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
         for (node, ip) in ips {
             if let Some(peer) = self.shared.unlinked_peer(*node) {
                 peer.whereabouts.send_modify(|known| known.reported = Some(*ip));
@@ -258,7 +261,8 @@ impl Transport {
     }
 
     /// Restores the `proved_ips` of an earlier process.
-    pub(crate) fn recall_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
+    #[doc(hidden)]
+    pub fn recall_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
         for (node, ip) in ips {
             if let Some(peer) = self.shared.unlinked_peer(*node) {
                 peer.whereabouts.send_modify(|known| known.proved = known.proved.or(Some(*ip)));
@@ -267,7 +271,8 @@ impl Transport {
     }
 
     /// For each peer that is registered by name, the address at which it last proved its identity to this node.
-    pub(crate) fn proved_ips(&self) -> BTreeMap<NodeId, IpAddr> {
+    #[doc(hidden)]
+    pub fn proved_ips(&self) -> BTreeMap<NodeId, IpAddr> {
         let proved = |peer: &Arc<Peer>| Some((peer.node, peer.whereabouts.borrow().target(Source::Proved)?.ip?));
         self.shared.peers.read().values().filter_map(proved).collect_tree()
     }
@@ -286,7 +291,8 @@ impl Transport {
     }
 
     /// The proxies that have dialled this node.
-    pub(crate) fn proxies(&self) -> Vec<PeerState> {
+    #[doc(hidden)]
+    pub fn proxies(&self) -> Vec<PeerState> {
         self.states(NodeId::is_proxy)
     }
 
@@ -340,12 +346,14 @@ impl Transport {
     }
 
     /// The digest of this node's current `requirepass`, as the handshake sends it.
-    pub(crate) fn password_digest(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn password_digest(&self) -> u64 {
         self.shared.hello().password_digest
     }
 
     /// Whether anything is received from `node` within `wait`, which shows that it is running and reachable.
-    pub(crate) async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
+    #[doc(hidden)]
+    pub async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
         let Some(link) = self.shared.link(node) else { return false };
         link.answers_within(wait).await
     }
@@ -372,7 +380,8 @@ impl Transport {
     }
 
     /// Lets a registered replica refuse entries while `progress` says that it cannot take them.
-    pub(crate) fn attach_progress(&self, group: GroupId, replica: ReplicaId, progress: Arc<Progress>) {
+    #[doc(hidden)]
+    pub fn attach_progress(&self, group: GroupId, replica: ReplicaId, progress: Arc<Progress>) {
         if let Some(registered) = self.shared.registry.find(group, replica) {
             registered.progress.get_or_init(|| progress);
         }
@@ -433,7 +442,8 @@ impl Transport {
     }
 
     /// Whether this worker should replace its idle channel to `node`, because it has a link of its own by now.
-    pub(crate) fn has_better_link(&self, node: NodeId, channel: &Channel) -> bool {
+    #[doc(hidden)]
+    pub fn has_better_link(&self, node: NodeId, channel: &Channel) -> bool {
         channel.movable_from().is_some_and(|main| side_links::of_this_worker(&self.shared, node, main).is_some())
     }
 

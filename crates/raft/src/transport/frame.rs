@@ -24,11 +24,11 @@ use std::collections::btree_map::Entry as MapEntry;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_runtime::ledger::{Ledger, signed};
+use kvorum_topology::{GroupId, ReplicaId};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::errors::LinkError;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::ledger::{Ledger, signed};
 
 /// The largest body of one frame. Larger messages are fragmented.
 pub const FRAGMENT_BYTES_MAX: usize = 256 * 1024;

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
+use kvorum_topology::{FoundingPlan, MetaOp, News, Topology};
 
 use super::codec::{
     AppendResult, SnapshotBegin, SnapshotChunk, SnapshotEnd, VoteCall, decode_append, decode_append_answer,
@@ -9,9 +10,8 @@ use super::codec::{
 };
 use super::frame::{Frame, FrameReader};
 use super::lanes::Body;
-use crate::cluster::{FoundingPlan, MetaOp, News, Topology};
-use crate::raft::batch;
-use crate::raft::types::{Batch, Member, TypeConfig, Vote};
+use crate::batch;
+use crate::types::{Batch, Member, TypeConfig, Vote};
 
 /// Checks that a stream splits into the same messages wherever its packets end, that no decoder panics, and that
 /// whatever decodes survives a round trip through its encoder.

@@ -26,12 +26,12 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use kvorum_topology::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATEST_LEVEL, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::challenge;
 use super::errors::LinkError;
 use super::wire::Duplex;
-use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATEST_LEVEL, NodeId};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
@@ -51,7 +51,7 @@ const SIDE_LINK: u16 = 1;
 const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
 /// What each side writes before its first frame in a simulated cluster, which has no key: hello and verdict.
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub const GREETING_BYTES: usize = HELLO_BYTES + 1 + 2 + 8;
 const CHECKED_BYTES: usize = HELLO_BYTES - 4;
 const REASON_BYTES_MAX: usize = 1024;

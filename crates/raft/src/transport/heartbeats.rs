@@ -23,8 +23,8 @@ use openraft::type_config::TypeConfigExt;
 
 use super::codec::{AppendRequest, AppendResult};
 use super::registry::Registered;
-use crate::raft::lease::DISK_WAIT_MAX;
-use crate::raft::types::{TypeConfig, Vote};
+use crate::lease::DISK_WAIT_MAX;
+use crate::types::{TypeConfig, Vote};
 
 /// The feature level of the releases that know [`Answer::Promise`].
 pub const PROMISE_LEVEL: u16 = 3;

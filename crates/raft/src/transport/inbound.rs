@@ -6,6 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::signed;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::EntryPayload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,12 +28,8 @@ use super::peer::Peer;
 use super::receive_live::demand_snapshot;
 use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::ledger::signed;
-use crate::planted::{self, Bug};
-use crate::raft::disk::JOIN_ANEW;
-use crate::raft::types::{Entry, LogId, Vote};
+use crate::disk::JOIN_ANEW;
+use crate::types::{Entry, LogId, Vote};
 
 /// Limit on the votes, leadership transfers and asks of one peer that are served at a time.
 const CALLS_MAX: usize = 256;
@@ -371,7 +371,7 @@ mod tests {
 
     #[test]
     fn an_entry_of_an_older_or_newer_leader_in_the_place_of_an_applied_one_is_of_another_log() {
-        let id = |term, index| LogId::new(crate::raft::types::LeaderId { term, node_id: 1 }, index);
+        let id = |term, index| LogId::new(crate::types::LeaderId { term, node_id: 1 }, index);
         for (term, fits) in [(1, [true, false, false]), (2, [true; 3]), (3, [false, false, true])] {
             assert_eq!([6, 7, 8].map(|index| fit_one_log(id(term, index), id(2, 7))), fits, "term {term}");
         }

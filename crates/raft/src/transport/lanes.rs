@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_topology::GroupId;
 
 use super::channel_frames::ChannelQueue;
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind, Lane};
 use super::messages::MessageQueue;
-use crate::cluster::GroupId;
 
 /// A bulk message is refused if it would take the lane above this size. An empty lane accepts a message of any size.
 pub const BULK_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -241,8 +241,9 @@ impl Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::ReplicaId;
+
     use super::*;
-    use crate::cluster::ReplicaId;
 
     fn header(kind: Kind, group: u32) -> Header {
         Header { kind, group: GroupId(group), target: ReplicaId(1), request: 1 }

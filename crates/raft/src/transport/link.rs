@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use kvorum_runtime::ledger::Ledger;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
@@ -26,7 +27,6 @@ use super::handshake::protocol_of;
 use super::lanes::{Body, Lanes, Outgoing};
 use super::side_links::SideLinks;
 use super::stats::PeerStats;
-use crate::ledger::Ledger;
 
 /// Slices per vectored write; the kernel's limit is 1024.
 const WRITE_SLICES_MAX: usize = 64;

@@ -13,12 +13,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::errors::LinkError;
-use crate::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
-use crate::raft::failpoints;
+use crate::failpoints;
 
 /// The largest body of a record.
 pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;

@@ -32,7 +32,7 @@ mod challenge;
 mod channel_frames;
 mod channels;
 mod codec;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod copies;
 mod dial;
 mod endpoint;
@@ -62,10 +62,9 @@ mod throttle;
 mod whereabouts;
 mod wire;
 
-pub(crate) use ask_kinds::Ask;
-pub(crate) use channels::ChannelLoad;
-pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelSender};
-#[cfg(test)]
+pub use ask_kinds::Ask;
+pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelLoad, ChannelSender};
+#[cfg(debug_assertions)]
 pub use copies::{Copied, WrittenFrames};
 pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};
 pub use errors::{CallError, Refusal};
@@ -74,11 +73,11 @@ pub use inbound::{AskReply, Receiver};
 pub use messages::{PUBLISHED_BYTES_MAX, Records};
 pub use network::{GroupNetwork, PeerNetwork};
 pub use registry::{RaftPort, ReplicaPlace};
-pub(crate) use stand_in::{OfferedSnapshot, stand_in};
-#[cfg(test)]
+pub use stand_in::{OfferedSnapshot, stand_in};
+#[cfg(debug_assertions)]
 pub use wire::{Listener, Stream};
 pub use wire::{Tcp, Wire};
 
 #[cfg(test)]
 mod tests;
-pub(crate) use frame::MESSAGE_BYTES_MAX;
+pub use frame::MESSAGE_BYTES_MAX;

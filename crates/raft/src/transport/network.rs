@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
@@ -30,15 +34,11 @@ use super::receive_live::DEMAND_LEVEL;
 use super::registry::Registered;
 use super::source::Source;
 use super::{pace, send_snapshot, side_links};
-use crate::clock::Boottime;
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::ledger::Ledger;
-use crate::planted::{self, Bug};
-use crate::raft::lease::{Acks, Hold, Progress};
-use crate::raft::level::known_level;
-use crate::raft::log::Disk;
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::types::{Member, TypeConfig, Vote};
+use crate::lease::{Acks, Hold, Progress};
+use crate::level::known_level;
+use crate::log::Disk;
+use crate::snapshot::SnapshotFile;
+use crate::types::{Member, TypeConfig, Vote};
 
 /// Limit on the appends in flight to one replica. openraft's receiving side pipelines the same number.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use kvorum_topology::ReplicaId;
 use openraft::OptionalSend;
 use tokio::time::Instant;
 
 use super::codec::AppendRequest;
-use crate::cluster::ReplicaId;
-use crate::raft::lease::{Acks, Progress};
-use crate::raft::log::tail::entry_bytes;
-use crate::raft::types::{LeaderId, LogId};
+use crate::lease::{Acks, Progress};
+use crate::log::tail::entry_bytes;
+use crate::types::{LeaderId, LogId};
 
 /// How long a commit index may wait for entries to travel with. The wait only delays the follower's apply.
 const COMMIT_HOLD_MAX: Duration = Duration::from_millis(5);
@@ -155,12 +155,12 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use futures_util::{FutureExt, stream};
+    use kvorum_runtime::clock::Boottime;
     use openraft::{EntryPayload, LogId as RaftLogId};
 
     use super::*;
-    use crate::clock::Boottime;
-    use crate::raft::types::tests::membership;
-    use crate::raft::types::{Batch, Entry, Vote};
+    use crate::types::fixture::membership;
+    use crate::types::{Batch, Entry, Vote};
 
     const LEADER: LeaderId = LeaderId { term: 1, node_id: 1 };
     const FRONT: ReplicaId = ReplicaId(2);
@@ -253,7 +253,7 @@ mod tests {
             }
         });
         let mut requests = Box::pin(paced(Box::pin(input), acks, None, target));
-        let leading = crate::task::spawn(async move {
+        let leading = kvorum_runtime::task::spawn(async move {
             for index in 1.. {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 appended.store(index + 1, Ordering::Relaxed);

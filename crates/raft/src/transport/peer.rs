@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use kvorum_topology::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use super::side_links;
 use super::stats::PeerStats;
 use super::whereabouts::{Source, Target, Whereabouts};
 use super::wire::{Listener, Stream};
-use crate::cluster::NodeId;
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
 

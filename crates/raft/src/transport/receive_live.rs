@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use kvorum_runtime::ledger::{Grant, Part};
 use openraft::raft::{SnapshotResponse, StreamAppendError};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
@@ -17,9 +18,8 @@ use super::codec::{self, AppendRequest};
 use super::errors::Refusal;
 use super::link::Link;
 use super::receive_snapshot::{Arrival, Incoming};
-use crate::ledger::{Grant, Part};
-use crate::raft::snapshot::{InMemory, LiveReplica, SnapshotFile};
-use crate::raft::types::{SnapshotMeta, TypeConfig};
+use crate::snapshot::{InMemory, LiveReplica, SnapshotFile};
+use crate::types::{SnapshotMeta, TypeConfig};
 
 /// From this feature level on, every leader sends a snapshot to a replica that demands one.
 pub(super) const DEMAND_LEVEL: u16 = 5;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
+use kvorum_runtime::ledger::Ledger;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -17,11 +18,10 @@ use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
 use super::send_snapshot::window_grant;
-use crate::ledger::Ledger;
-use crate::raft::blocking::blocking;
-use crate::raft::disk::{is_crowded, is_full};
-use crate::raft::log::{Disk, DiskFile};
-use crate::raft::snapshot::{SnapshotFile, verify, write_in_steps};
+use crate::blocking::blocking;
+use crate::disk::{is_crowded, is_full};
+use crate::log::{Disk, DiskFile};
+use crate::snapshot::{SnapshotFile, verify, write_in_steps};
 
 /// Limit on the steps that wait for the disk: twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;

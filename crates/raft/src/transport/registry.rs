@@ -7,6 +7,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::StreamExt;
+use kvorum_config::Storage;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::alias::InstantOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
@@ -21,13 +24,10 @@ use tokio::sync::{mpsc, watch};
 use super::backlog::Backlog;
 use super::codec::{AppendRequest, AppendResult};
 use super::receive_live::LoadTurn;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::config::Storage;
-use crate::raft::lease::Progress;
-use crate::raft::log::{Disk, Space};
-use crate::raft::snapshot::{LiveReplica, SnapshotFile};
-use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::lease::Progress;
+use crate::log::{Disk, Space};
+use crate::snapshot::{LiveReplica, SnapshotFile};
+use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The operations that the transport needs from a Raft instance, independent of its state machine's type.
 pub trait RaftPort: Send + Sync + 'static {

@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::workers;
+use kvorum_topology::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -22,9 +25,6 @@ use super::link::Link;
 use super::peer::{Peer, carry};
 use super::whereabouts::Source;
 use super::wire::{self, Stream};
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
-use crate::workers;
 
 /// A worker is busy with a peer once it has used the main link this many times.
 pub(super) const BUSY_USE_COUNT: u64 = 100;

@@ -11,11 +11,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::codec::{AppendRequest, AppendResult};
 use super::registry::RaftPort;
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::snapshot::SnapshotFile;
+use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// A received and verified snapshot. Dropping it refuses the snapshot and removes its file.
-pub(crate) struct OfferedSnapshot {
+pub struct OfferedSnapshot {
     pub vote: Vote,
     pub meta: SnapshotMeta,
     pub file: SnapshotFile,
@@ -26,7 +26,7 @@ pub(crate) struct OfferedSnapshot {
 struct StandIn(mpsc::Sender<OfferedSnapshot>);
 
 /// A port to register, and the snapshots that arrive at it.
-pub(crate) fn stand_in() -> (Arc<dyn RaftPort>, mpsc::Receiver<OfferedSnapshot>) {
+pub fn stand_in() -> (Arc<dyn RaftPort>, mpsc::Receiver<OfferedSnapshot>) {
     let (sender, offers) = mpsc::channel(1);
     (Arc::new(StandIn(sender)), offers)
 }

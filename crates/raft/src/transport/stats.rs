@@ -2,9 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kvorum_topology::NodeId;
 use metrics::{Counter, Gauge, counter, gauge};
-
-use crate::cluster::NodeId;
 
 pub struct PeerStats {
     pub bytes_sent: AtomicU64,

@@ -3,11 +3,10 @@
 use std::future::Future;
 use std::time::Duration;
 
+use kvorum_runtime::task::Spawn;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
-
-use crate::task::Spawn;
 
 #[derive(Default)]
 pub struct Tasks {

@@ -10,11 +10,10 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
+use kvorum_config::tls::{self, Tls};
+use kvorum_runtime::platform;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::platform;
-use crate::tls::{self, Tls};
 
 const LISTEN_BACKLOG: i32 = 256;
 /// Limit on the kernel's unsent bytes per connection. A control frame waits behind at most this plus one write.

@@ -12,9 +12,9 @@ use crate::ledger::grant::{Held, Part};
 use crate::platform::MemoryGauge;
 
 /// Less memory than this needs no grant of its own. Many small things ask in batches of this size.
-pub(crate) const ASKED_BYTES_MIN: u64 = 64 << 10;
+pub const ASKED_BYTES_MIN: u64 = 64 << 10;
 /// How long a measurement holds, and so how often to look again while waiting for room.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the gaps and buffers of a transfer may outlast it, and the pages of data that is flushed.
 const AFTERMATH: Duration = Duration::from_secs(2);
 /// Writers are stuck when less than this part of the working room has been free for so long. A transfer that keeps them
@@ -28,7 +28,7 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// One node's memory. The default has no limit, and grants everything.
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     books: Mutex<Books>,
     limit_bytes: AtomicU64,
     is_awaited: AtomicBool,
@@ -38,7 +38,7 @@ pub(crate) struct Ledger {
 
 /// The ledger at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Balance {
+pub struct Balance {
     pub limit_bytes: u64,
     pub reserve_bytes: u64,
     /// What a full node keeps free for grants and gaps.
@@ -330,7 +330,7 @@ impl Books {
     }
 }
 
-pub(crate) fn signed(bytes: u64) -> i64 {
+pub fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 

@@ -24,7 +24,7 @@ const TELLING_PART: u64 = 16;
 
 /// The data that is on the spill disk, or could go there.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Spilled {
+pub struct Spilled {
     pub bytes: u64,
     pub spillable_bytes: u64,
     /// How large `bytes` may become.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::ledger::books::{Balance, Ledger};
 
 /// What a small request adds to its connection while it runs or blocks.
-pub(crate) const CONNECTION_BYTES: u64 = 8 << 10;
+pub const CONNECTION_BYTES: u64 = 8 << 10;
 /// This part of the working room is for busy connections. Further ones lower the capacity.
 const WORKING_PART: u64 = 4;
 /// How long new connections wait for a cache to make room, counted from the first of them.
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts one client's connection, or its session at a leader, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct CountedConnection(Arc<Ledger>);
+pub struct CountedConnection(Arc<Ledger>);
 
 impl CountedConnection {
     pub fn new(ledger: &Arc<Ledger>) -> Self {

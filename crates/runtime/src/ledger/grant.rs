@@ -6,7 +6,7 @@ use crate::ledger::books::{Balance, Ledger};
 
 /// What a grant is for. INFO and the metrics show the sum of each part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// Requests, replies, mailboxes and tracking.
     Clients,
     /// The peaks of large writes.
@@ -24,7 +24,7 @@ pub(crate) enum Part {
 /// New bytes are *promised*: they lower the free memory by themselves. Once the holder has filled them it calls
 /// [`Self::settle`], and the charge stands for them. Until then they may count twice, which is safe.
 #[derive(Debug)]
-pub(crate) struct Grant {
+pub struct Grant {
     ledger: Arc<Ledger>,
     part: Part,
     held: Held,

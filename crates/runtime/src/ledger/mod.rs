@@ -22,8 +22,8 @@ mod connections;
 mod grant;
 mod transfers;
 
-pub(crate) use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
-pub(crate) use capacity::Spilled;
-pub(crate) use connections::{CONNECTION_BYTES, CountedConnection};
-pub(crate) use grant::{Grant, Part};
-pub(crate) use transfers::{Patience, STALL_POLL, TransferGrant};
+pub use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
+pub use capacity::Spilled;
+pub use connections::{CONNECTION_BYTES, CountedConnection};
+pub use grant::{Grant, Part};
+pub use transfers::{Patience, STALL_POLL, TransferGrant};

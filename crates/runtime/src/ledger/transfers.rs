@@ -18,11 +18,11 @@ const SPENT_PART: u64 = 4;
 /// A stall may last this many times longer while memory is merely low.
 const LOW_FACTOR: u32 = 8;
 /// How often a waiting transfer looks at the free memory.
-pub(crate) const STALL_POLL: Duration = Duration::from_millis(50);
+pub const STALL_POLL: Duration = Duration::from_millis(50);
 
 /// How long a transfer may stand still while writers wait for its memory.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Patience {
+pub enum Patience {
     /// For one chunk, piece or entry.
     Step,
     /// For work on a whole group, or an election.
@@ -30,7 +30,7 @@ pub(crate) enum Patience {
 }
 
 #[derive(Debug)]
-pub(crate) struct TransferGrant {
+pub struct TransferGrant {
     ledger: Arc<Ledger>,
     kept: Grant,
     withheld: Grant,

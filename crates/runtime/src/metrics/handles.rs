@@ -16,49 +16,75 @@ pub struct NodeMetrics {
     pub net_input_bytes: Counter,
     pub net_output_bytes: Counter,
     pub unknown_outcomes: Counter,
-    pub(crate) recovered_outcomes: Counter,
+    #[doc(hidden)]
+    pub recovered_outcomes: Counter,
     pub forwarded_requests: Counter,
     pub remote_sessions: Gauge,
     pub memory_resident_bytes: Gauge,
     pub memory_keyspace_bytes: Gauge,
     pub memory_max_bytes: Gauge,
-    pub(crate) memory_limit_bytes: Gauge,
-    pub(crate) memory_charge_bytes: Gauge,
-    pub(crate) memory_capacity_bytes: Gauge,
-    pub(crate) memory_free_bytes: Gauge,
-    pub(crate) memory_overhead_bytes: Gauge,
+    #[doc(hidden)]
+    pub memory_limit_bytes: Gauge,
+    #[doc(hidden)]
+    pub memory_charge_bytes: Gauge,
+    #[doc(hidden)]
+    pub memory_capacity_bytes: Gauge,
+    #[doc(hidden)]
+    pub memory_free_bytes: Gauge,
+    #[doc(hidden)]
+    pub memory_overhead_bytes: Gauge,
     pub memory_log_bytes: Gauge,
     pub memory_clients_bytes: Gauge,
     pub cpu_seconds: Gauge,
-    pub(crate) worker_stretch_seconds: Gauge,
+    #[doc(hidden)]
+    pub worker_stretch_seconds: Gauge,
     pub uptime_seconds: Gauge,
     pub topology_epoch: Gauge,
     pub ready: Gauge,
     pub nodes: Gauge,
     pub nodes_unreachable: Gauge,
-    pub(crate) proxies: Gauge,
+    #[doc(hidden)]
+    pub proxies: Gauge,
     pub groups_without_leader: Gauge,
     pub replicas_stalled: Gauge,
-    pub(crate) cluster_split: Gauge,
-    pub(crate) memory_awaited: Gauge,
-    pub(crate) memory_full: Gauge,
-    pub(crate) memory_nearly_full: Gauge,
-    pub(crate) search_suspended: Gauge,
+    #[doc(hidden)]
+    pub cluster_split: Gauge,
+    #[doc(hidden)]
+    pub memory_awaited: Gauge,
+    #[doc(hidden)]
+    pub memory_full: Gauge,
+    #[doc(hidden)]
+    pub memory_nearly_full: Gauge,
+    #[doc(hidden)]
+    pub search_suspended: Gauge,
     pub slots_moving: Gauge,
     pub rebalance_paused: Gauge,
-    pub(crate) last_backup: Gauge,
-    pub(crate) following: Gauge,
-    pub(crate) follow_link_up: Gauge,
-    pub(crate) follow_stopped: Gauge,
-    pub(crate) follow_lag_bytes: Gauge,
-    pub(crate) standby_lag: Gauge,
-    pub(crate) sealed: Gauge,
-    pub(crate) search_indexes: Gauge,
-    pub(crate) search_documents: Gauge,
-    pub(crate) search_bytes: Gauge,
-    pub(crate) search_backlog_keys: Gauge,
-    pub(crate) search_backlog_key_slots: Gauge,
-    pub(crate) search_cursors: Gauge,
+    #[doc(hidden)]
+    pub last_backup: Gauge,
+    #[doc(hidden)]
+    pub following: Gauge,
+    #[doc(hidden)]
+    pub follow_link_up: Gauge,
+    #[doc(hidden)]
+    pub follow_stopped: Gauge,
+    #[doc(hidden)]
+    pub follow_lag_bytes: Gauge,
+    #[doc(hidden)]
+    pub standby_lag: Gauge,
+    #[doc(hidden)]
+    pub sealed: Gauge,
+    #[doc(hidden)]
+    pub search_indexes: Gauge,
+    #[doc(hidden)]
+    pub search_documents: Gauge,
+    #[doc(hidden)]
+    pub search_bytes: Gauge,
+    #[doc(hidden)]
+    pub search_backlog_keys: Gauge,
+    #[doc(hidden)]
+    pub search_backlog_key_slots: Gauge,
+    #[doc(hidden)]
+    pub search_cursors: Gauge,
     pub parked_requests: Gauge,
     pub parked_requests_total: Counter,
     pub parked_seconds_max: Gauge,
@@ -166,11 +192,13 @@ impl NodeMetrics {
         gauge!(names::DISK_FULL)
     }
 
-    pub(crate) fn memory_granted_bytes(part: &'static str) -> Gauge {
+    #[doc(hidden)]
+    pub fn memory_granted_bytes(part: &'static str) -> Gauge {
         gauge!(names::MEMORY_GRANTED_BYTES, "part" => part)
     }
 
-    pub(crate) fn history_seconds() -> Gauge {
+    #[doc(hidden)]
+    pub fn history_seconds() -> Gauge {
         gauge!(names::HISTORY)
     }
 
@@ -179,7 +207,8 @@ impl NodeMetrics {
         counter!(names::LIMIT_REACHED, "limit" => limit)
     }
 
-    pub(crate) fn certificate_expiry(certificate: &'static str) -> Gauge {
+    #[doc(hidden)]
+    pub fn certificate_expiry(certificate: &'static str) -> Gauge {
         gauge!(names::TLS_EXPIRY, "certificate" => certificate)
     }
 }

@@ -21,6 +21,5 @@ pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
-pub(crate) use spill::SpillFigures;
-pub use write_stages::WriteStage;
-pub(crate) use write_stages::{COMMIT_TIMES, StageTimes, WriteStages};
+pub use spill::SpillFigures;
+pub use write_stages::{COMMIT_TIMES, StageTimes, WriteStage, WriteStages};

@@ -5,7 +5,7 @@ use metrics::{counter, gauge};
 use crate::metrics::names;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SpillFigures {
+pub struct SpillFigures {
     pub max_bytes: u64,
     pub cold_keys: u64,
     pub cold_bytes: u64,

@@ -14,7 +14,7 @@ const STAGE_COUNT: usize = WriteStage::ALL.len();
 
 /// The time from proposing an entry to applying it, in all groups that this process leads. The status page needs this
 /// beside the sampled writes, which are too few at low rates, and the exported histograms, which cannot be read back.
-pub(crate) static COMMIT_TIMES: LatencyHistogram = LatencyHistogram::new();
+pub static COMMIT_TIMES: LatencyHistogram = LatencyHistogram::new();
 
 /// A part of a write's time at its leader. Each stage begins where the previous stage ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,9 +32,9 @@ pub enum WriteStage {
 }
 
 /// The duration of each stage, in the order of [`WriteStage::ALL`].
-pub(crate) type StageTimes = [Duration; STAGE_COUNT];
+pub type StageTimes = [Duration; STAGE_COUNT];
 
-pub(crate) struct WriteStages {
+pub struct WriteStages {
     stages: [LatencyHistogram; STAGE_COUNT],
     total: LatencyHistogram,
     /// For each bucket of `total`, the nanoseconds that its samples spent in each stage. The stages' own percentiles
@@ -45,9 +45,11 @@ pub(crate) struct WriteStages {
 }
 
 impl WriteStage {
-    pub(crate) const ALL: [Self; 5] = [Self::Queue, Self::Sync, Self::Peers, Self::Apply, Self::Reply];
+    #[doc(hidden)]
+    pub const ALL: [Self; 5] = [Self::Queue, Self::Sync, Self::Peers, Self::Apply, Self::Reply];
 
-    pub(crate) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         match self {
             Self::Queue => "queue",
             Self::Sync => "sync",

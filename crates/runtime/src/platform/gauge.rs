@@ -18,7 +18,7 @@ const CGROUP_INTERVAL: Duration = Duration::from_millis(50);
 const OTHERS_PART: u64 = 4;
 
 #[derive(Debug)]
-pub(crate) struct MemoryGauge {
+pub struct MemoryGauge {
     /// `memory-limit`; 0 if it is not set.
     set_bytes: u64,
     /// Kept open, so that a node without spare file descriptors can still measure.
@@ -56,7 +56,7 @@ impl MemoryGauge {
         gauge
     }
 
-    pub fn read(&mut self) -> GaugeReading {
+    pub(crate) fn read(&mut self) -> GaugeReading {
         let now = Instant::now();
         // Outside Linux the limit never changes, and reading it starts a program.
         if self.statm.is_some() && now >= self.limit_read + LIMIT_INTERVAL {

@@ -65,7 +65,7 @@ impl HugePages {
     }
 
     /// Allows this many bytes of huge pages. False if there are more, which the next sweep splits.
-    pub(crate) fn allow(&mut self, bytes: u64) -> bool {
+    pub fn allow(&mut self, bytes: u64) -> bool {
         self.count_max = (bytes / HUGE_PAGE_BYTES as u64) as usize;
         self.collapsed.len() <= self.count_max
     }

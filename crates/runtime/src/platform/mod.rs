@@ -10,13 +10,12 @@ mod program;
 mod resident;
 mod socket_file;
 
-pub(crate) use gauge::MemoryGauge;
+pub use gauge::MemoryGauge;
 pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::{check_listen, listen};
 pub use memory::memory_bytes_max;
-pub(crate) use open_files::raise_open_files_limit;
-pub(crate) use program::{own_program, program_path, restore_process_name};
-pub(crate) use resident::use_one_libc_arena;
-pub use resident::{anonymous_resident_bytes, collect_empty_pages, release_free_memory};
+pub use open_files::raise_open_files_limit;
+pub use program::{own_program, program_path, restore_process_name};
+pub use resident::{anonymous_resident_bytes, collect_empty_pages, release_free_memory, use_one_libc_arena};
 pub use socket_file::{SocketFile, check_listen_unix, listen_unix};

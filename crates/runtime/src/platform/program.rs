@@ -10,14 +10,14 @@ const RUNNING_PROGRAM: &str = "/proc/self/exe";
 const PROCESS_NAME: &str = "/proc/self/comm";
 
 /// Where the program was installed, whether or not it is still there.
-pub(crate) fn program_path() -> io::Result<PathBuf> {
+pub fn program_path() -> io::Result<PathBuf> {
     let path = env::current_exe()?;
     Ok(path.to_str().and_then(|text| text.strip_suffix(" (deleted)")).map(PathBuf::from).unwrap_or(path))
 }
 
 /// A command that starts this program. § On Linux it never starts a replacement, because an upgrade may end the way
 /// back, and so only the operator begins one.
-pub(crate) fn own_program() -> io::Result<Command> {
+pub fn own_program() -> io::Result<Command> {
     let path = env::current_exe()?;
     let mut command = Command::new(if path.exists() { &path } else { Path::new(RUNNING_PROGRAM) });
     command.arg0(program_path()?);
@@ -25,7 +25,7 @@ pub(crate) fn own_program() -> io::Result<Command> {
 }
 
 /// A process that was started through `RUNNING_PROGRAM` is named `exe`, so `pgrep` and init scripts would miss it.
-pub(crate) fn restore_process_name() {
+pub fn restore_process_name() {
     if fs::read(PROCESS_NAME).is_ok_and(|name| name == b"exe\n")
         && let Some(name) = program_path().unwrap_or_default().file_name()
     {

@@ -32,7 +32,7 @@ pub fn release_free_memory() {
 
 /// Keeps glibc from reserving 64 MiB of address space for each thread. Hardly anything here uses its allocator, and
 /// under `ulimit -v` those reservations would take most of the limit.
-pub(crate) fn use_one_libc_arena() {
+pub fn use_one_libc_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
         const M_ARENA_MAX: std::ffi::c_int = -8;

@@ -24,7 +24,7 @@ thread_local! {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     Worker,
     Aside,
 }
@@ -41,13 +41,13 @@ impl Wake for Woken {
 }
 
 /// Continues the running task at `place` if it is [`movable`]. Any other task only yields.
-pub(crate) async fn move_to(place: Place) {
+pub async fn move_to(place: Place) {
     PLACE.set(place);
     tokio::task::yield_now().await;
 }
 
 /// Runs a task that may call [`move_to`]. A simulation has no workers, so there nothing moves.
-pub(crate) async fn movable(mut task: Task) {
+pub async fn movable(mut task: Task) {
     if workers::current().is_none() {
         return task.await;
     }

@@ -4,6 +4,6 @@ mod aside;
 mod spawn;
 mod stretch;
 
-pub(crate) use aside::{Place, movable, move_to};
-pub(crate) use spawn::{Spawn, drop_elsewhere, spawn, spawn_blocking, spawn_on};
-pub(crate) use stretch::{Stretch, longest_stretch, name_command, recent_stretch_time, reset_longest_stretch};
+pub use aside::{Place, movable, move_to};
+pub use spawn::{Spawn, drop_elsewhere, spawn, spawn_blocking, spawn_on};
+pub use stretch::{Stretch, longest_stretch, name_command, recent_stretch_time, reset_longest_stretch};

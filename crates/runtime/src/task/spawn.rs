@@ -15,7 +15,7 @@ use crate::task::stretch::Watched;
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 
 /// Spawns into a [`JoinSet`].
-pub(crate) trait Spawn<T> {
+pub trait Spawn<T> {
     fn start(&mut self, task: impl Future<Output = T> + Send + 'static) -> AbortHandle {
         self.start_on(task, &Handle::current())
     }
@@ -29,19 +29,16 @@ impl<T: Send + 'static> Spawn<T> for JoinSet<T> {
     }
 }
 
-pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     spawn_on(&Handle::current(), task)
 }
 
-pub(crate) fn spawn_on<T: Send + 'static>(
-    runtime: &Handle,
-    task: impl Future<Output = T> + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn_on<T: Send + 'static>(runtime: &Handle, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     runtime.spawn(Watched::new(task))
 }
 
 /// Starts `work` on the pool of blocking threads, at once and whether or not the result is awaited.
-pub(crate) fn spawn_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+pub fn spawn_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
     work: F,
 ) -> impl Future<Output = Result<T, JoinError>> + Send + use<T, F> {
     let result = Handle::current().spawn_blocking::<Work, _>(Box::new(|| Box::new(work())));
@@ -49,7 +46,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'stati
 }
 
 /// Drops `value` on a blocking thread, because freeing it may take long. Outside a runtime it is dropped here.
-pub(crate) fn drop_elsewhere(value: impl Send + 'static) {
+pub fn drop_elsewhere(value: impl Send + 'static) {
     if let Ok(runtime) = Handle::try_current() {
         runtime.spawn_blocking::<Work, _>(Box::new(|| {
             drop(value);

@@ -31,7 +31,7 @@ thread_local! {
 static RECORDS: Mutex<Records> = Mutex::new(Records::NONE);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Stretch {
+pub struct Stretch {
     pub time: Duration,
     /// Empty for a task that has run no command.
     pub command: &'static str,
@@ -52,21 +52,21 @@ struct Records {
 
 /// Attributes the running task's stretches to this command, until the task names another.
 #[inline]
-pub(crate) fn name_command(name: &'static str) {
+pub fn name_command(name: &'static str) {
     COMMAND.set(name);
 }
 
 /// Of all workers, since the start or [`reset_longest_stretch`].
-pub(crate) fn longest_stretch() -> Stretch {
+pub fn longest_stretch() -> Stretch {
     RECORDS.lock().longest
 }
 
-pub(crate) fn reset_longest_stretch() {
+pub fn reset_longest_stretch() {
     RECORDS.lock().longest = Stretch::default();
 }
 
 /// The longest stretch of the last one to two minutes.
-pub(crate) fn recent_stretch_time() -> Duration {
+pub fn recent_stretch_time() -> Duration {
     RECORDS.lock().recent(Boottime::now())
 }
 

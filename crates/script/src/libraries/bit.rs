@@ -5,7 +5,7 @@ use mlua::{Lua, Table};
 use super::call::Call;
 use super::error::LibraryError;
 use super::export::Exporter;
-use crate::script::stack::Step;
+use crate::stack::Step;
 
 type Unary = fn(i32) -> i32;
 type Binary = fn(i32, i32) -> i32;

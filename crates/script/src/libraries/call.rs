@@ -2,8 +2,8 @@
 
 use super::error::{ArgumentFault, LibraryError};
 use super::limits::Meter;
-use crate::script::builder::Builder;
-use crate::script::stack::{Step, Value};
+use crate::builder::Builder;
+use crate::stack::{Step, Value};
 
 /// Positions of arguments count from 1, as in Lua's error messages.
 pub struct Call<'a> {

@@ -7,9 +7,9 @@ use mlua::{Lua, Table};
 use super::call::Call;
 use super::error::{ArgumentFault, LibraryError};
 use super::limits::{Meter, VALUES_MAX};
-use crate::script::builder::Builder;
-use crate::script::sandbox::Context;
-use crate::script::stack;
+use crate::builder::Builder;
+use crate::sandbox::Context;
+use crate::stack;
 
 #[derive(Clone)]
 pub struct Exporter(pub(crate) Arc<Context>);

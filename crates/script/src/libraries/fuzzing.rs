@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
-use crate::protocol::{Protocol, Reply};
-use crate::script::host::PollOnly;
-use crate::script::{Limits, Origin, Program, Scripts};
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::host::PollOnly;
+use crate::{Limits, Origin, Program, Scripts};
 
 /// Pools the interpreters, which take longer to make than an input to run.
 static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::default);

@@ -7,7 +7,7 @@ use mlua::{Lua, Table};
 use super::export::Exporter;
 use super::json::SharedSettings;
 use super::{bit, json, msgpack, structs};
-use crate::script::sandbox::Context;
+use crate::sandbox::Context;
 
 /// Sets `cjson`, `cmsgpack`, `struct` and `bit` in `globals`, and returns the settings of `cjson`. The engine resets
 /// those before each script: states are pooled, so a setting that outlived its script would reach some later scripts

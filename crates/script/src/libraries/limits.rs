@@ -1,8 +1,8 @@
 //! The limits on one call of a library function, and the two types that enforce those on memory and time.
 
 use super::error::LibraryError;
-use crate::script::bridge::{Bridge, TICK_INSTRUCTIONS};
-use crate::script::stack::Step;
+use crate::bridge::{Bridge, TICK_INSTRUCTIONS};
+use crate::stack::Step;
 
 /// The longest string that `cjson.encode`, `cmsgpack.pack` or `struct.pack` builds.
 pub const OUTPUT_BYTES_MAX: usize = 128 << 20;

@@ -19,7 +19,7 @@ use super::call::Call;
 use super::error::{ArgumentFault, LibraryError};
 use super::export::Exporter;
 use super::limits::{Output, VALUES_MAX};
-use crate::script::stack::Step;
+use crate::stack::Step;
 
 const INTEGER_BYTES_MAX: usize = 32;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::captures::{Capture, Trail};
 use super::syntax::{Class, PatternError, Step, split_step};
-use crate::script::bridge::{BYTES_PER_WORK, Bridge, POLL_WORK};
+use crate::bridge::{BYTES_PER_WORK, Bridge, POLL_WORK};
 
 /// Repetitions of one match that could still take another length.
 const CHOICES_MAX: usize = 200;

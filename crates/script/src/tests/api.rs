@@ -1,8 +1,9 @@
 //! The `redis` table, conversions and error replies. The expected texts are those of Redis 7.4.
 
+use kvorum_protocol::Protocol;
+
 use super::fake::{check, check_in, eval};
-use crate::protocol::Protocol;
-use crate::script::Scripts;
+use crate::Scripts;
 
 #[test]
 fn lua_values_become_resp2_replies() {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use kvorum_protocol::Protocol;
+
 use super::fake::{Fake, eval, run, script};
-use crate::protocol::Protocol;
-use crate::script::cache::{CACHE_BYTES_MAX, Cache, EVAL_SCRIPTS_MAX};
-use crate::script::compile::SOURCE_BYTES_MAX;
-use crate::script::{Origin, Script, ScriptError, Scripts};
+use crate::cache::{CACHE_BYTES_MAX, Cache, EVAL_SCRIPTS_MAX};
+use crate::compile::SOURCE_BYTES_MAX;
+use crate::{Origin, Script, ScriptError, Scripts};
 
 #[test]
 fn a_shebang_declares_flags() {

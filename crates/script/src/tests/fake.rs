@@ -1,7 +1,8 @@
 //! A host with a few commands, and the functions through which the tests run scripts.
 
-use crate::protocol::{Args, Protocol, Reply};
-use crate::script::{Host, Limits, Origin, Permission, Program, Scripts, Stop};
+use kvorum_protocol::{Args, Protocol, Reply};
+
+use crate::{Host, Limits, Origin, Permission, Program, Scripts, Stop};
 
 pub const LIMITS: Limits = Limits { memory_bytes: 16 << 20 };
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use kvorum_protocol::Protocol;
+
 use super::fake::{Fake, LIMITS, eval, run};
-use crate::protocol::Protocol;
-use crate::script::{Host, Library, Program, ScriptError, Scripts};
+use crate::{Host, Library, Program, ScriptError, Scripts};
 
 fn load(scripts: &Scripts, source: &str) -> Result<Arc<Library>, ScriptError> {
     let mut host = Fake { polls_left: 2000, ..Fake::default() };

@@ -1,10 +1,11 @@
 //! No script outlasts a stop, passes the memory limit or overflows the thread's stack.
 
+use kvorum_protocol::Protocol;
+
 use super::fake::{Fake, check, eval, run, script};
-use crate::protocol::Protocol;
-use crate::script::compile::SOURCE_BYTES_MAX;
-use crate::script::to_reply::DEPTH_MAX;
-use crate::script::{Origin, ScriptError, Scripts, Stop};
+use crate::compile::SOURCE_BYTES_MAX;
+use crate::to_reply::DEPTH_MAX;
+use crate::{Origin, ScriptError, Scripts, Stop};
 
 /// Ways to run `f` and carry on after it fails.
 const CATCHERS: [&str; 9] = [

@@ -1,12 +1,12 @@
 //! Our pattern functions against Lua's own, on random input.
 
+use kvorum_protocol::{Protocol, Reply};
 use mlua::{Lua, LuaString};
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::fake::{Fake, LIMITS, script};
-use crate::protocol::{Protocol, Reply};
-use crate::script::Scripts;
+use crate::Scripts;
 
 /// Describes the results, or the error, of every pattern function for the text, pattern, template and number in ARGV.
 const EXERCISE: &str = "

@@ -1,7 +1,7 @@
 //! What a script can reach, and that it leaves nothing for the next script.
 
 use super::fake::{check, eval};
-use crate::script::{Origin, Scripts};
+use crate::{Origin, Scripts};
 
 /// Lists everything that is reachable from the globals and the metatables, with the address of each value.
 pub const SURVEY: &str = "

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use kvorum_protocol::{Protocol, Reply};
+
 use super::fake::{Fake, LIMITS, eval, run, script};
 use super::sandbox::SURVEY;
-use crate::protocol::{Protocol, Reply};
-use crate::script::{Program, Scripts, Stop};
+use crate::{Program, Scripts, Stop};
 
 /// Changes everything that a script can change.
 const CHANGES: &str = "KEYS[1] = 'x' ARGV.y = 1 cjson.encode_max_depth(1) redis.setresp(3) math.randomseed(1)

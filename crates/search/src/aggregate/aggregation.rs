@@ -1,6 +1,7 @@
 //! An aggregation, and how the leaders and the origin run its stages. `plan.rs` parses it.
 
 use bytes::Bytes;
+use kvorum_protocol::slot::SlotSet;
 
 use super::columns::Columns;
 use super::expression::Expression;
@@ -9,14 +10,13 @@ use super::group::Grouping;
 use super::limits::Meter;
 use super::table::{Record, Table};
 use super::value::Direction;
-use crate::search::scoring::Scorer;
-use crate::search::{Budget, Content, Index, Part, Request, SearchError};
-use crate::slot::SlotSet;
+use crate::scoring::Scorer;
+use crate::{Budget, Content, Index, Part, Request, SearchError};
 
 /// `SORTBY` without `MAX` or `LIMIT` keeps this many rows, as in Redis.
 const SORTED_COUNT_DEFAULT: usize = 10;
 
-pub(crate) struct Aggregation {
+pub struct Aggregation {
     pub(super) request: Request,
     pub(super) cursor: Option<CursorOptions>,
     pub(super) documents: Columns,
@@ -26,7 +26,7 @@ pub(crate) struct Aggregation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CursorOptions {
+pub struct CursorOptions {
     /// The rows in each reply. At least 1.
     pub count: usize,
     pub idle_ms_max: u64,
@@ -50,24 +50,24 @@ pub(super) struct Arrangement {
 
 impl Aggregation {
     /// The search that each group's leader runs.
-    pub(crate) fn request(&self) -> &Request {
+    pub fn request(&self) -> &Request {
         &self.request
     }
 
-    pub(crate) fn cursor(&self) -> Option<CursorOptions> {
+    pub fn cursor(&self) -> Option<CursorOptions> {
         self.cursor
     }
 
     /// Whether each leader can run the first stages by itself. The nearest neighbours and normalized scores depend on
     /// all groups, and a leading `LIMIT` needs only its own rows.
-    pub(crate) fn can_fold(&self) -> bool {
+    pub fn can_fold(&self) -> bool {
         let Request { query, page, has_scores, scorer, .. } = &self.request;
         query.knn.is_none() && page.end == usize::MAX && !(*has_scores && *scorer == Scorer::Bm25Normalized)
     }
 
     /// One group's part, if [`Self::can_fold`]. `note` gets the key of each match. Fails with
     /// [`SearchError::NeedsRoom`] as soon as the part exceeds `room_bytes`.
-    pub(crate) fn fold<C: Content>(
+    pub fn fold<C: Content>(
         &self,
         (index, slots): (&Index<C>, &SlotSet),
         room_bytes: usize,
@@ -92,7 +92,7 @@ impl Aggregation {
     }
 
     /// The result from the parts of groups that cover disjoint slots.
-    pub(crate) fn merge(&self, parts: Vec<Fold>, budget: &Budget<'_>) -> Result<Table, SearchError> {
+    pub fn merge(&self, parts: Vec<Fold>, budget: &Budget<'_>) -> Result<Table, SearchError> {
         let segment = (self.segments().next().unwrap_or_default(), self.documents.width());
         let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
         parts.into_iter().try_for_each(|part| fold.merge(segment, part, &mut meter))?;
@@ -100,7 +100,7 @@ impl Aggregation {
     }
 
     /// The result from rows. § `merged` must come from [`Request::merge`], which puts them in order.
-    pub(crate) fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
+    pub fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
         let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
         let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
         fold.match_count = merged.total;

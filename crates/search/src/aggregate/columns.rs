@@ -6,17 +6,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvorum_runtime::collections::CollectTree;
 
 use super::error::AggregateError;
 use super::limits::{Meter, PROPERTIES};
 use super::table::Record;
 use super::value::{Value, parse_number};
-use crate::collections::CollectTree;
-use crate::search::error::echo;
-use crate::search::execute::Match;
-use crate::search::field::FieldKind;
-use crate::search::tokens::fold_case;
-use crate::search::{Definition, KeyType, Request, Row, SearchError};
+use crate::error::echo;
+use crate::execute::Match;
+use crate::field::FieldKind;
+use crate::tokens::fold_case;
+use crate::{Definition, KeyType, Request, Row, SearchError};
 
 const KEY: &[u8] = b"__key";
 const SCORE: &[u8] = b"__score";
@@ -244,7 +244,7 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::search::reply::distance_text;
+    use crate::reply::distance_text;
 
     #[test]
     fn stages_see_a_distance_unrounded() {

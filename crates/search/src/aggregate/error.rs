@@ -1,7 +1,7 @@
 //! The errors of `FT.AGGREGATE`'s stages and expressions. Each is displayed as its reply, without the minus sign.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum AggregateError {
+pub enum AggregateError {
     #[error("Bad arguments for {option}: expected {expected}")]
     BadArguments { option: &'static str, expected: &'static str },
     #[error("Unknown or unsupported reducer `{0}`")]

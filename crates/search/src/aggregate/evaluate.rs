@@ -10,8 +10,8 @@ use super::functions::{Arguments, Body, Function};
 use super::limits::Meter;
 use super::time;
 use super::value::Value;
-use crate::search::SearchError;
-use crate::search::error::echo;
+use crate::SearchError;
+use crate::error::echo;
 
 impl Expression {
     pub fn evaluate(&self, cells: &[Value], meter: &mut Meter<'_>) -> Result<Value, SearchError> {

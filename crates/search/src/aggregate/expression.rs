@@ -15,8 +15,8 @@ use super::error::AggregateError;
 use super::functions::Function;
 use super::limits::{EXPRESSION_BYTES, EXPRESSION_DEPTH};
 use super::value::{Value, parse_number};
-use crate::search::SearchError;
-use crate::search::error::echo;
+use crate::SearchError;
+use crate::error::echo;
 
 #[derive(Debug)]
 pub(super) enum Expression {

@@ -3,7 +3,7 @@
 use super::expression::Expression;
 use super::limits::{EXPRESSION_BYTES, EXPRESSION_DEPTH, Meter};
 use super::value::{Value, number_text, parse_number};
-use crate::search::{Budget, SearchError};
+use crate::{Budget, SearchError};
 
 fn shown(value: &Value) -> String {
     match value.printed() {
@@ -23,8 +23,7 @@ fn evaluate(text: &str, is_over: &dyn Fn() -> bool) -> Result<Value, SearchError
     let mut resolve =
         |name: &[u8]| row.iter().position(|cell| cell.0.as_bytes() == name).ok_or(SearchError::NoSuchField);
     let expression = Expression::parse(text.as_bytes(), &mut resolve)?;
-    expression
-        .evaluate(&row.map(|cell| cell.1), &mut Meter::new(&Budget { is_over, memory: &crate::search::Unlimited }))
+    expression.evaluate(&row.map(|cell| cell.1), &mut Meter::new(&Budget { is_over, memory: &crate::Unlimited }))
 }
 
 fn check(table: &[(&str, &str)]) {
@@ -192,10 +191,10 @@ fn numbers_are_printed_with_twelve_digits() {
 
 #[test]
 fn numbers_are_read_as_the_standard_library_reads_them() {
-    let mut dice = crate::keyspace::Dice::new(84);
+    let mut chance = kvorum_runtime::random::simulated::Chance(84);
     for _ in 0..50_000 {
         let text: String =
-            (0..dice.below(19)).map(|_| char::from(b"01234567890123456789..-e"[dice.below(24)])).collect();
+            (0..chance.below(19)).map(|_| char::from(b"01234567890123456789..-e"[chance.below(24) as usize])).collect();
         assert_eq!(parse_number(text.as_bytes()).map(f64::to_bits), text.parse().ok().map(f64::to_bits), "{text}");
     }
 }

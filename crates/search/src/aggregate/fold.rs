@@ -16,7 +16,7 @@ use super::error::AggregateError;
 use super::group::Groups;
 use super::limits::Meter;
 use super::table::Record;
-use crate::search::SearchError;
+use crate::SearchError;
 
 /// An arrangement drops its worst rows when it has twice the wanted ones, and at least so many or so many bytes more.
 const SPARE_ROWS_MIN: usize = 256;
@@ -30,7 +30,7 @@ pub(super) struct Rank {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Fold {
+pub struct Fold {
     /// The rows that a `FILTER` has dropped.
     pub(super) dropped_count: u64,
     /// All matches of the search.

@@ -10,8 +10,8 @@ use super::error::AggregateError;
 use super::limits::Meter;
 use super::time;
 use super::value::{Value, parse_number};
-use crate::search::SearchError;
-use crate::search::geo::distance_metres;
+use crate::SearchError;
+use crate::geo::distance_metres;
 
 /// A change of case makes UTF-8 at most this many times longer.
 const CASE_GROWTH_MAX: usize = 3;

@@ -5,13 +5,13 @@ use std::cell::Cell;
 use super::expression::Expression;
 use super::limits::Meter;
 use super::value::Value;
-use crate::search::{Budget, SearchError};
+use crate::{Budget, SearchError};
 
 /// Ends an input after some 100,000 steps.
 const CLOCK_CHECKS_MAX: usize = 25;
 
 /// Bytes are refused, or are an expression that has the same outcome in parentheses. Returns whether it has a value.
-pub(crate) fn check_expression(input: &[u8]) -> bool {
+pub fn check_expression(input: &[u8]) -> bool {
     let Ok(value) = outcome(input) else { return false };
     match outcome(&[b"( ", input, b" )"].concat()) {
         Ok(enclosed) => assert_eq!(enclosed, value),
@@ -33,12 +33,12 @@ fn outcome(text: &[u8]) -> Result<Value, SearchError> {
     let expression = Expression::parse(text, &mut |name| Ok(usize::from(name[0].wrapping_sub(b'a')) % cells.len()))?;
     let checks = Cell::new(0);
     let is_over = || checks.replace(checks.get() + 1) >= CLOCK_CHECKS_MAX;
-    expression.evaluate(&cells, &mut Meter::new(&Budget { is_over: &is_over, memory: &crate::search::Unlimited }))
+    expression.evaluate(&cells, &mut Meter::new(&Budget { is_over: &is_over, memory: &crate::Unlimited }))
 }
 
 #[test]
 fn an_expression_with_any_one_byte_changed_is_evaluated_or_refused() {
-    let input = include_bytes!("../../../tests/fuzz/corpus/expression/functions");
+    let input = include_bytes!("../../../../tests/fuzz/corpus/expression/functions");
     assert!(check_expression(input));
     let changes = (0..input.len()).flat_map(|at| b" \\\"%(),-@9\xff".map(|byte| (at, byte)));
     let valid: Vec<_> =

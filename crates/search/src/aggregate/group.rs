@@ -10,7 +10,7 @@ use super::limits::{GROUPS, Meter};
 use super::reducer::{Reducer, State};
 use super::table::Record;
 use super::value::Value;
-use crate::search::SearchError;
+use crate::SearchError;
 
 /// An estimate of a group's entry in the map, without its key's values and its states.
 const GROUP_OVERHEAD_BYTES: usize = 96;

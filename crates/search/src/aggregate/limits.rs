@@ -1,7 +1,7 @@
 //! The limits of an aggregation, and the meter that enforces those on memory and time while its stages run.
 
-use crate::search::error::check_limit;
-use crate::search::{Budget, SearchError, part};
+use crate::error::check_limit;
+use crate::{Budget, SearchError, part};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limit {

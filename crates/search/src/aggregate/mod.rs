@@ -31,8 +31,8 @@ mod tests;
 mod time;
 mod value;
 
-pub(crate) use aggregation::Aggregation;
+pub use aggregation::Aggregation;
 pub(crate) use error::AggregateError;
 #[cfg(fuzzing)]
-pub(crate) use fuzzing::check_expression;
-pub(crate) use table::Table;
+pub use fuzzing::check_expression;
+pub use table::Table;

@@ -8,9 +8,9 @@ use super::group::Grouping;
 use super::limits::{EXPRESSION_BYTES, SORT_KEYS, STAGES};
 use super::reducer::Reducer;
 use super::value::Direction;
-use crate::search::arguments::{Arguments, keyword};
-use crate::search::error::echo;
-use crate::search::{Definition, KeyType, Request, RowOptions, SearchError};
+use crate::arguments::{Arguments, keyword};
+use crate::error::echo;
+use crate::{Definition, KeyType, Request, RowOptions, SearchError};
 
 const CURSOR_COUNT_DEFAULT: usize = 1000;
 /// Also the default. A longer time is shortened to this, as in Redis.
@@ -33,7 +33,7 @@ struct Planner<'a, 'w> {
 
 impl Aggregation {
     /// Reads the words after `FT.AGGREGATE name`.
-    pub(crate) fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
+    pub fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
         let mut arguments = Arguments(words);
         let options = RowOptions { query: arguments.value("FT.AGGREGATE")?, ..RowOptions::default() };
         let mut planner = Planner {

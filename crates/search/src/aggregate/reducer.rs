@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_runtime::exact_sum::ExactSum;
 use serde::{Deserialize, Serialize};
 
 use super::error::AggregateError;
 use super::fold::Rank;
 use super::limits::Meter;
 use super::value::{Direction, Value, parse_number};
-use crate::exact_sum::ExactSum;
-use crate::search::SearchError;
-use crate::search::error::echo;
+use crate::SearchError;
+use crate::error::echo;
 
 #[derive(Debug)]
 pub(super) enum Reducer {

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use kvorum_protocol::{Protocol, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::limits::MADE_BYTES;
 use super::value::Value;
-use crate::protocol::{Protocol, Reply};
-use crate::search::SearchError;
-use crate::search::reply::reply_results;
+use crate::SearchError;
+use crate::reply::reply_results;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -21,7 +21,7 @@ pub(super) struct Record {
 
 /// The result of an aggregation.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     /// The name and the column of each property, in the order of the reply.
     properties: Vec<(Bytes, usize)>,
     records: VecDeque<Record>,
@@ -48,16 +48,16 @@ impl Table {
     }
 
     /// An estimate of the memory of the whole result. It does not fall when rows are taken.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes as u64
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
     /// Removes up to `count_max` rows and writes them as one reply, without the array that a cursor puts around it.
-    pub(crate) fn reply_next(&mut self, count_max: usize, reply: &mut Reply) {
+    pub fn reply_next(&mut self, count_max: usize, reply: &mut Reply) {
         let count = count_max.min(self.records.len());
         let records = self.records.drain(..count);
         match reply.protocol() {

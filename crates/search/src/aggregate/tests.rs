@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_protocol::{Protocol, Reply};
 
 use super::aggregation::CursorOptions;
 use super::{Aggregation, Table};
-use crate::protocol::{Protocol, Reply};
-use crate::search::{
-    Allowance, Budget, Content, Definition, FieldValue, Index, Part, Prepared, Row, SearchError, Shortage,
-};
-use crate::slot::{Slot, SlotSet};
+use crate::{Allowance, Budget, Content, Definition, FieldValue, Index, Part, Prepared, Row, SearchError, Shortage};
 
 const SCHEMA: &str = "shop SCHEMA name TEXT kind TAG cost AS price NUMERIC \
     v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
@@ -22,7 +20,7 @@ const HASHES: [(&str, &str); 5] = [
     ("d", "name=date kind=fruit cost=3 v=H"),
     ("e", "name=egg"),
 ];
-const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::search::Unlimited };
+const UNLIMITED: Budget<'static> = Budget { is_over: &|| false, memory: &crate::Unlimited };
 
 struct Hash(&'static str);
 
@@ -235,8 +233,7 @@ fn stages_properties_groups_and_time_are_bounded() {
         (&format!("* {lists} GROUPBY 2 @x @y"), "Limit exceeded: at most 1000000 groups in GROUPBY"),
     ]);
     let part = Part { total: 5000, best_score: 0.0, rows: vec![Row::default(); 5000] };
-    let outcome =
-        parse(SCHEMA, "*").unwrap().run(part, &Budget { is_over: &|| true, memory: &crate::search::Unlimited });
+    let outcome = parse(SCHEMA, "*").unwrap().run(part, &Budget { is_over: &|| true, memory: &crate::Unlimited });
     assert_eq!(outcome.unwrap_err(), SearchError::Timeout);
 }
 

@@ -8,7 +8,7 @@ use chrono::{DateTime, Datelike, Utc};
 use super::functions::Arguments;
 use super::limits::Meter;
 use super::value::Value;
-use crate::search::SearchError;
+use crate::SearchError;
 
 const DAY_SECONDS: i64 = 86_400;
 /// No specifier prints more than this many bytes for each of its own.

@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_protocol::Reply;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::error::AggregateError;
-use crate::protocol::Reply;
-use crate::search::error::echo;
+use crate::error::echo;
 
 /// Redis prints the fractions in aggregates with this many significant digits.
 const DIGITS: i32 = 12;

@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::parser::{Parsed, Parser};
 use super::tree::{Node, VectorClause};
-use crate::search::arguments::{keyword, parse, parse_number};
-use crate::search::error::{SearchError, check_limit, echo};
-use crate::search::tokens::unescape;
+use crate::arguments::{keyword, parse, parse_number};
+use crate::error::{SearchError, check_limit, echo};
+use crate::tokens::unescape;
 
 /// Every row repeats the name.
 const DISTANCE_NAME_BYTES_MAX: usize = 1024;

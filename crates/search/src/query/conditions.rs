@@ -3,13 +3,13 @@
 use super::parser::Parser;
 use super::scanner::Scanner;
 use super::tree::{Dialect, Knn, Node, VectorClause, VectorRange};
-use crate::search::arguments::{parse, parse_number};
-use crate::search::error::{SearchError, check_limit, echo};
-use crate::search::field::{FieldKind, Flag};
-use crate::search::geo::Circle;
-use crate::search::part::ROWS_MAX;
-use crate::search::points::{Extent, number_point};
-use crate::search::tokens::unescape;
+use crate::arguments::{parse, parse_number};
+use crate::error::{SearchError, check_limit, echo};
+use crate::field::{FieldKind, Flag};
+use crate::geo::Circle;
+use crate::part::ROWS_MAX;
+use crate::points::{Extent, number_point};
+use crate::tokens::unescape;
 
 const VECTOR_RANGES_MAX: usize = 16;
 /// KNN with every attribute has fewer words than this.

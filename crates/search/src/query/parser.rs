@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::scanner::Scanner;
 use super::tree::{Dialect, Node, Query, QueryOptions, VectorRange};
-use crate::search::definition::Definition;
-use crate::search::error::{SearchError, check_limit, echo};
-use crate::search::field::{FieldKind, Flag};
-use crate::search::tokens::unescape;
+use crate::definition::Definition;
+use crate::error::{SearchError, check_limit, echo};
+use crate::field::{FieldKind, Flag};
+use crate::tokens::unescape;
 
 /// Limit on a query's text, including each parameter as often as the query uses it.
 const QUERY_BYTES_MAX: usize = 4 << 20;

@@ -2,8 +2,8 @@
 //! kind of piece that it expects.
 
 use super::tree::Dialect;
-use crate::search::error::{SearchError, echo};
-use crate::search::tokens::word_length;
+use crate::error::{SearchError, echo};
+use crate::tokens::word_length;
 
 /// The punctuation that has a meaning outside brackets. Other punctuation only separates words.
 const OPERATORS: &[u8] = b"()[]{}|-~@$*%\"':;";

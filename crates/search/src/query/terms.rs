@@ -3,10 +3,10 @@
 use super::parser::{Parsed, Parser};
 use super::scanner::Scanner;
 use super::tree::{Dialect, Node, Proximity};
-use crate::search::error::{SearchError, check_limit};
-use crate::search::field::{Field, Flag};
-use crate::search::pattern::Pattern;
-use crate::search::tokens::{fold_case, normalize, unescape, unescape_tag, words};
+use crate::error::{SearchError, check_limit};
+use crate::field::{Field, Flag};
+use crate::pattern::Pattern;
+use crate::tokens::{fold_case, normalize, unescape, unescape_tag, words};
 
 const TAGS_MAX: usize = 65_536;
 const FUZZY_DISTANCE_MAX: usize = 3;

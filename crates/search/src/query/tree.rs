@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::search::arguments::{Arguments, keyword, parse};
-use crate::search::error::{SearchError, check_limit, echo};
-use crate::search::language::Language;
-use crate::search::pattern::Pattern;
-use crate::search::points::Extent;
-use crate::search::vector::Vector;
+use crate::arguments::{Arguments, keyword, parse};
+use crate::error::{SearchError, check_limit, echo};
+use crate::language::Language;
+use crate::pattern::Pattern;
+use crate::points::Extent;
+use crate::vector::Vector;
 
 const PARAMETERS_MAX: usize = 65_536;
 const IN_FIELDS_MAX: usize = 1024;
@@ -153,11 +153,7 @@ impl Dialect {
 
 impl<'a> QueryOptions<'a> {
     /// Reads an option that FT.SEARCH and FT.AGGREGATE have in common, and refuses any other `word`.
-    pub(in crate::search) fn read(
-        &mut self,
-        word: &[u8],
-        arguments: &mut Arguments<'a, '_>,
-    ) -> Result<(), SearchError> {
+    pub(crate) fn read(&mut self, word: &[u8], arguments: &mut Arguments<'a, '_>) -> Result<(), SearchError> {
         match keyword(word).as_str() {
             "VERBATIM" => self.is_verbatim = true,
             "NOSTOPWORDS" => self.keeps_stop_words = true,

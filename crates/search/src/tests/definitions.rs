@@ -1,7 +1,7 @@
 //! FT.CREATE and FT.ALTER, and which values fit a field.
 
 use super::*;
-use crate::search::{FieldValue, JsonValue};
+use crate::{FieldValue, JsonValue};
 
 #[test]
 fn a_definition_survives_being_stored() {

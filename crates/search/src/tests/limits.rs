@@ -3,10 +3,10 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use kvorum_runtime::random::simulated::Chance;
 
 use super::*;
-use crate::random::simulated::Chance;
-use crate::search::{Allowance, FieldValue, Shortage, check_query};
+use crate::{Allowance, FieldValue, Shortage, check_query};
 
 const SCHEMA: &str = "i SCHEMA t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
 
@@ -63,7 +63,7 @@ fn only_a_query_with_many_matches_takes_enough_steps_to_time_out() {
         ("\"one one one\"", true),
     ] {
         let was_asked = Cell::new(false);
-        let budget = Budget { is_over: &|| !was_asked.replace(true), memory: &crate::search::Unlimited };
+        let budget = Budget { is_over: &|| !was_asked.replace(true), memory: &crate::Unlimited };
         let outcome = index.search(&request(&index, query, "").unwrap(), &SlotSet::ALL, &budget);
         assert_eq!(outcome.map(|part| part.total), if is_long { Err(SearchError::Timeout) } else { Ok(1) }, "{query}");
     }

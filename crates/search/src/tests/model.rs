@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::random::simulated::Chance;
+
 use super::*;
-use crate::random::simulated::Chance;
-use crate::slot::{KeySlot, Slot};
 
 const SCHEMA: &str =
     "i SCHEMA t TEXT g TAG INDEXMISSING n NUMERIC p GEO v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
@@ -173,7 +174,7 @@ fn compare(chance: &mut Chance, model: &BTreeMap<String, Document>, groups: &[In
     let page: Vec<_> = expected.into_iter().skip(offset).take(count).collect();
     assert_eq!(keys(&merged), page.iter().map(|(key, _)| key.as_str()).collect::<Vec<_>>(), "{context}");
     for (row, (_, document)) in merged.rows.iter().zip(page) {
-        assert!(row.fields.ends_with(&crate::search::Content::all(&document.fields())), "{context}");
+        assert!(row.fields.ends_with(&crate::Content::all(&document.fields())), "{context}");
     }
 }
 

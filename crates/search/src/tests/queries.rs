@@ -1,7 +1,7 @@
 //! What queries match, how they rank, and which are refused.
 
 use super::*;
-use crate::search::Aggregation;
+use crate::Aggregation;
 
 const SCHEMA: &str = "i SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM g TAG INDEXMISSING c TAG CASESENSITIVE INDEXEMPTY \
                       n NUMERIC s TAG SORTABLE NOINDEX p GEO v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";

@@ -1,9 +1,10 @@
 //! The replies, byte for byte.
 
+use kvorum_protocol::{Protocol, Reply};
+
 use super::*;
-use crate::protocol::{Protocol, Reply};
-use crate::search::reply::distance_text;
-use crate::search::{EncodedPart, IndexStats};
+use crate::reply::distance_text;
+use crate::{EncodedPart, IndexStats};
 
 /// The reply with blanks for its line ends, and without the lengths of its bulk strings.
 fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {

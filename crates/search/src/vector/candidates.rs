@@ -9,17 +9,17 @@ const VECTORS_PER_VISIT_MIN: usize = 2;
 
 /// How many ids a walk is asked for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Demand {
-    pub(crate) count_min: usize,
-    pub(crate) count_max: usize,
+pub struct Demand {
+    pub count_min: usize,
+    pub count_max: usize,
     /// HNSW's "ef".
-    pub(crate) width: usize,
+    pub width: usize,
 }
 
 impl VectorIndex {
     /// The nearest ids that `accept` takes, and all that it takes of those which the graph does not reach, each once.
     /// `None` if the caller has to scan, because the walk has found too few or would cost as much.
-    pub(crate) fn candidates(&self, query: &Vector, demand: Demand, accept: impl Fn(u32) -> bool) -> Option<Vec<u32>> {
+    pub fn candidates(&self, query: &Vector, demand: Demand, accept: impl Fn(u32) -> bool) -> Option<Vec<u32>> {
         let graph = self.hnsw.as_ref()?.graph();
         let (unreached, beam) = (graph.unreached(), Beam::of_width(demand.width));
         let visits_max = (self.len() / VECTORS_PER_VISIT_MIN).checked_sub(unreached.len() as usize)?;

@@ -19,7 +19,7 @@ const MODERATE_SQUARED_NORMS: Range<f64> = 1e-20..1e30;
 const PREFETCH_BYTES_MAX: usize = 2048;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Metric {
+pub enum Metric {
     /// The squared Euclidean distance.
     L2,
     /// 1 minus the dot product.
@@ -30,7 +30,7 @@ pub(crate) enum Metric {
 
 /// A vector whose components are all finite.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Vector(Box<[u8]>);
+pub struct Vector(Box<[u8]>);
 
 /// A borrowed `Vector`, or one in the slab.
 #[derive(Debug, Clone, Copy, PartialEq)]

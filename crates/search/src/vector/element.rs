@@ -1,7 +1,7 @@
 //! The types of a vector's components, and their conversion from and to numbers. Components are little-endian.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Element {
+pub enum Element {
     Float16,
     BFloat16,
     Float32,

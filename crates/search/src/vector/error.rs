@@ -1,7 +1,7 @@
 //! The errors of vector fields and vector queries. Each text is the reply on the wire.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum VectorError {
+pub enum VectorError {
     #[error("Bad arguments for vector similarity algorithm: expected FLAT or HNSW")]
     UnknownAlgorithm,
     #[error("Bad number of arguments for vector similarity index: got {0} but expected even number")]

@@ -17,7 +17,7 @@ use super::distance::Vector;
 use super::graph::{EdgeList, Graph};
 use super::slab::{Node, Slab};
 use super::{link, sweep};
-use crate::search::memory::Allowance;
+use crate::memory::Allowance;
 
 /// A sweep starts when there is more than one dead node for this many live nodes in the graph.
 pub(super) const LIVE_PER_DEAD_AT_SWEEP: usize = 16;
@@ -37,7 +37,7 @@ pub(super) struct Hnsw {
 }
 
 /// One planned step of background work.
-pub(crate) struct VectorUpkeep {
+pub struct VectorUpkeep {
     version: u64,
     step: Step,
 }
@@ -59,7 +59,7 @@ enum Sweep {
 
 impl VectorUpkeep {
     /// False if a link gets no memory. The step then only gives the turn to the sweep, which frees memory.
-    pub(crate) fn pay(&mut self, memory: &dyn Allowance) -> bool {
+    pub fn pay(&mut self, memory: &dyn Allowance) -> bool {
         let is_refused = matches!(self.step, Step::Link { bytes, .. } if memory.spend(bytes).is_err());
         if is_refused {
             self.step = Step::Pass;

@@ -18,7 +18,7 @@ const SCANNED_MATCHES_MAX: usize = 8_000;
 const RANGE_BEAM_WIDTH_MIN: usize = 64;
 
 /// Ids should be dense: the index keeps four bytes for every id up to the largest.
-pub(crate) struct VectorIndex {
+pub struct VectorIndex {
     algorithm: Algorithm,
     pub(super) slab: Slab,
     pub(super) hnsw: Option<Hnsw>,
@@ -27,7 +27,7 @@ pub(crate) struct VectorIndex {
 }
 
 impl VectorIndex {
-    pub(crate) fn new(spec: VectorSpec) -> Self {
+    pub fn new(spec: VectorSpec) -> Self {
         let hnsw = match spec.algorithm {
             Algorithm::Flat => None,
             Algorithm::Hnsw { m, ef_construction, .. } => {
@@ -43,7 +43,7 @@ impl VectorIndex {
     }
 
     /// Sets the vector of `id`, which queries find at once. An unchanged vector keeps its node in the graph.
-    pub(crate) fn put(&mut self, id: u32, vector: Vector) {
+    pub fn put(&mut self, id: u32, vector: Vector) {
         if self.slab.node(id).is_some_and(|node| self.slab.point(node) == vector.point()) {
             return;
         }
@@ -54,7 +54,7 @@ impl VectorIndex {
         }
     }
 
-    pub(crate) fn remove(&mut self, id: u32) {
+    pub fn remove(&mut self, id: u32) {
         let Some(node) = self.slab.detach(id) else { return };
         match &mut self.hnsw {
             Some(hnsw) => hnsw.remove(&mut self.slab, node),
@@ -64,12 +64,12 @@ impl VectorIndex {
 
     /// The memory in use. § A removed vector counts as freed at once, or eviction would empty a cache while it waits
     /// for a sweep. Such vectors add about a sixteenth to this figure while upkeep keeps up, and never more than half.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         (self.slab.bytes() + self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().bytes(self.len()))) as u64
     }
 
     /// What putting `count` vectors with ids below `id_bound` allocates. Their edges come later.
-    pub(crate) fn growth_bytes(&self, count: usize, id_bound: usize) -> usize {
+    pub fn growth_bytes(&self, count: usize, id_bound: usize) -> usize {
         self.slab.growth_bytes(count, id_bound)
     }
 
@@ -78,7 +78,7 @@ impl VectorIndex {
     }
 
     /// The number of vectors that wait to be linked into the graph.
-    pub(crate) fn unlinked_count(&self) -> usize {
+    pub fn unlinked_count(&self) -> usize {
         self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().queued().len() as usize)
     }
 
@@ -138,12 +138,12 @@ impl VectorIndex {
     }
 
     /// Plans one step of linking or sweeping: about the work of linking one vector. `None` if there is no work.
-    pub(crate) fn plan_upkeep(&self) -> Option<VectorUpkeep> {
+    pub fn plan_upkeep(&self) -> Option<VectorUpkeep> {
         self.hnsw.as_ref()?.plan(&self.slab)
     }
 
     /// Applies a step that this index planned. Puts and removals may have come in between.
-    pub(crate) fn apply_upkeep(&mut self, upkeep: VectorUpkeep) {
+    pub fn apply_upkeep(&mut self, upkeep: VectorUpkeep) {
         if let Some(hnsw) = &mut self.hnsw {
             hnsw.apply(&mut self.slab, upkeep);
         }

@@ -30,10 +30,10 @@ mod table;
 mod tests;
 mod walk;
 
-pub(crate) use candidates::Demand;
-pub(crate) use distance::{Metric, Vector};
-pub(crate) use element::Element;
+pub use candidates::Demand;
+pub use distance::{Metric, Vector};
+pub use element::Element;
 pub(crate) use error::VectorError;
 pub(crate) use hnsw::VectorUpkeep;
-pub(crate) use index::VectorIndex;
-pub(crate) use spec::{Algorithm, VectorSpec};
+pub use index::VectorIndex;
+pub use spec::{Algorithm, VectorSpec};

@@ -17,15 +17,15 @@ const SHOWN_BYTES_MAX: usize = 64;
 const HNSW_DEFAULTS: Algorithm = Algorithm::Hnsw { m: 16, ef_construction: 200, ef_runtime: 10, epsilon: 0.01 };
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct VectorSpec {
-    pub(crate) algorithm: Algorithm,
-    pub(crate) element: Element,
-    pub(crate) dimensions: usize,
-    pub(crate) metric: Metric,
+pub struct VectorSpec {
+    pub algorithm: Algorithm,
+    pub element: Element,
+    pub dimensions: usize,
+    pub metric: Metric,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Algorithm {
+pub enum Algorithm {
     Flat,
     Hnsw { m: usize, ef_construction: usize, ef_runtime: usize, epsilon: f64 },
 }
@@ -107,7 +107,7 @@ impl VectorSpec {
     }
 
     /// Decodes a hash value or a query parameter.
-    pub(crate) fn decode(&self, blob: &[u8]) -> Result<Vector, VectorError> {
+    pub fn decode(&self, blob: &[u8]) -> Result<Vector, VectorError> {
         self.space().decode(blob)
     }
 

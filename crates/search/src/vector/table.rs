@@ -3,7 +3,7 @@
 //! The rows lie side by side in chunks. Growing allocates one chunk and copies no others. A removal moves the last row
 //! into the gap, so memory is returned whichever rows are removed.
 
-use crate::search::memory::doubling_bytes;
+use crate::memory::doubling_bytes;
 
 /// The size of a chunk, unless a single row is larger.
 const CHUNK_BYTES_MAX: usize = 128 << 10;

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use kvorum_group::BackupImage;
+use kvorum_keyspace::rdb::file::{KeyWriter, version_needed};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_raft::{Channel, blocking};
+use kvorum_runtime::ledger::{Ledger, Patience, STALL_POLL};
+use kvorum_runtime::task;
+use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
-use crate::cluster::GroupId;
-use crate::group::BackupImage;
-use crate::ledger::{Ledger, Patience, STALL_POLL};
-use crate::raft::{Channel, blocking};
-use crate::rdb::file::{KeyWriter, version_needed};
-use crate::server::leader::{seal, unseal};
-use crate::server::state::Shared;
-use crate::slot::SlotSet;
-use crate::task;
+use crate::leader::{seal, unseal};
+use crate::state::Shared;
 
 /// Encoded pieces that may wait to be fetched.
 const READY_PIECES_MAX: usize = 2;
@@ -210,8 +210,9 @@ impl Outlet {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::ledger::{Grant, Part};
+
     use super::*;
-    use crate::ledger::{Grant, Part};
 
     /// Whether a piece is sent that has to wait for twice a step's patience.
     fn outlasts_a_wait(free_bytes: u64, others_advance: bool) -> bool {

@@ -4,14 +4,14 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_control::replication::Route;
+use kvorum_protocol::slot::SlotSet;
+use kvorum_raft::Channel;
+use kvorum_topology::GroupId;
 
-use crate::cluster::GroupId;
-use crate::raft::Channel;
-use crate::replication::Route;
-use crate::server::backup::leader::{Answer, HeldImage, Step};
-use crate::server::leader::{Call, Opening, seal, unseal};
-use crate::server::state::Shared;
-use crate::slot::SlotSet;
+use crate::backup::leader::{Answer, HeldImage, Step};
+use crate::leader::{Call, Opening, seal, unseal};
+use crate::state::Shared;
 
 /// Short, so that the successor of a silent leader can still be asked.
 const TAKE_WAIT_MAX: Duration = Duration::from_secs(5);

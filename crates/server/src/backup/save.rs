@@ -4,14 +4,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::command::{BackupError, WireError};
-use crate::config::Storage;
-use crate::files::{PartialFile, is_backup};
-use crate::protocol::{Args, Reply};
-use crate::raft::blocking;
-use crate::server::backup::whole::Backup;
-use crate::server::state::{Client, Shared};
-use crate::slot::SlotSet;
+use kvorum_command::{BackupError, WireError};
+use kvorum_config::Storage;
+use kvorum_control::files::{PartialFile, is_backup};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, Reply};
+use kvorum_raft::blocking;
+
+use crate::backup::whole::Backup;
+use crate::state::{Client, Shared};
 
 /// Only the calling client waits.
 pub async fn save(shared: &Shared, client: &Client, reply: &mut Reply) {

@@ -11,16 +11,17 @@
 use std::io;
 use std::time::Duration;
 
-use crate::clock::Timestamp;
-use crate::cluster::{LAST_BACKUP_LEVEL, MetaOp};
-use crate::command::{BackupError, WireError, table};
-use crate::files::settings_field;
-use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::random;
-use crate::server::backup::whole::Backup;
-use crate::server::client::{Flow, Output, Session};
-use crate::server::state::{Shared, SyncOptions};
-use crate::slot::{KeySlot, SlotSet};
+use kvorum_command::{BackupError, WireError, table};
+use kvorum_control::files::settings_field;
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_protocol::{Args, OwnedArgs, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::random;
+use kvorum_topology::{LAST_BACKUP_LEVEL, MetaOp};
+
+use crate::backup::whole::Backup;
+use crate::client::{Flow, Output, Session};
+use crate::state::{Shared, SyncOptions};
 
 /// A client that reads nothing for so long is closed, because the images hold memory.
 const STALL_MAX: Duration = Duration::from_secs(60);

@@ -15,20 +15,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use kvorum_command::BackupError;
+use kvorum_control::files::indexes_field;
+use kvorum_keyspace::rdb::file::{Checksum, Version, file_head, own_fields};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::ledger::{Patience, STALL_POLL};
+use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::collections::CollectTree;
-use crate::command::BackupError;
-use crate::files::indexes_field;
-use crate::ledger::{Patience, STALL_POLL};
-use crate::rdb::file::{Checksum, Version, file_head, own_fields};
-use crate::server::backup::leader::{Answer, Step};
-use crate::server::backup::part::Part;
-use crate::server::leader::{Deadline, Retry};
-use crate::server::state::Shared;
-use crate::slot::SlotSet;
+use crate::backup::leader::{Answer, Step};
+use crate::backup::part::Part;
+use crate::leader::{Deadline, Retry};
+use crate::state::Shared;
 
 /// How long elections and moves may keep a backup from beginning.
 const BEGIN_WAIT_MAX: Duration = Duration::from_secs(20);

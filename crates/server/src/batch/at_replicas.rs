@@ -2,11 +2,12 @@
 //!
 //! `pipeline/replica_reads.rs` collects the reads, and has their replicas confirmed.
 
-use crate::keyspace::Time;
-use crate::server::batch::keyed_step::{LocalRead, read_from};
-use crate::server::batch::large_reads::within_room;
-use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
-use crate::server::client::ReplyLocation;
+use kvorum_keyspace::Time;
+
+use crate::batch::keyed_step::{LocalRead, read_from};
+use crate::batch::large_reads::within_room;
+use crate::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
+use crate::client::ReplyLocation;
 
 impl RequestBatch {
     /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.

@@ -4,19 +4,18 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use kvorum_command::Target;
+use kvorum_group::{ChunkJob, ChunkOutcome, Group};
+use kvorum_protocol::Replies;
+use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cluster::GroupId;
-use crate::command::Target;
-use crate::group::{ChunkJob, ChunkOutcome, Group};
-use crate::protocol::Replies;
-use crate::raft;
-use crate::server::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is_of_load};
-use crate::server::client::{ReplyLocation, Session};
-use crate::server::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
-use crate::server::per_group::Merge;
-use crate::server::state::Shared;
+use crate::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is_of_load};
+use crate::client::{ReplyLocation, Session};
+use crate::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
+use crate::per_group::Merge;
+use crate::state::Shared;
 
 impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
@@ -252,7 +251,7 @@ pub async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
-    raft::blocking(move || {
+    kvorum_raft::blocking(move || {
         let _permit = permit;
         work()
     })

@@ -4,15 +4,15 @@
 //! What it has not done stays pending, and is routed again like a chunk that a local group has refused.
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::WireError;
+use kvorum_protocol::Replies;
+use kvorum_topology::{GroupId, NodeId};
 use smallvec::SmallVec;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::command::WireError;
-use crate::protocol::Replies;
-use crate::server::batch::marking::recovered_response;
-use crate::server::batch::request_batch::{Pass, RequestBatch, Task};
-use crate::server::client::ReplyLocation;
-use crate::server::leader::{Call, CallWriter, Exchange, Purpose, Remainder, Response, Subject, note_written};
+use crate::batch::marking::recovered_response;
+use crate::batch::request_batch::{Pass, RequestBatch, Task};
+use crate::client::ReplyLocation;
+use crate::leader::{Call, CallWriter, Exchange, Purpose, Remainder, Response, Subject, note_written};
 
 /// The most calls, and so the most channels, that one client has to one node. Further groups wait for the next round.
 pub const CALLS_PER_NODE_MAX: usize = 8;

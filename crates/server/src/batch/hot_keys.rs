@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::protocol::{Reply, Requests};
-use crate::server::batch::request_batch::{Pass, RequestBatch};
-use crate::server::client::{ReplyLocation, bytes_of};
-use crate::server::stats::{HotKeys, Ran};
+use kvorum_protocol::{Reply, Requests};
+
+use crate::batch::request_batch::{Pass, RequestBatch};
+use crate::client::{ReplyLocation, bytes_of};
+use crate::stats::{HotKeys, Ran};
 
 impl RequestBatch {
     /// For a client's batch whose replies are all in their places. A redirected command counts where it runs.

@@ -2,16 +2,17 @@
 //!
 //! A write is planned into its group's chunk. A read is answered under the lease, or rides along with the chunk.
 
-use crate::clock::Boottime;
-use crate::command::op::OpWriter;
-use crate::command::{self, ReadOutcome, Run, Target, WireError};
-use crate::group::Group;
-use crate::keyspace::{Keyspace, Marking, Time};
-use crate::planted::{self, Bug};
-use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
-use crate::raft::LeaseGuard;
-use crate::server::batch::request_batch::{Load, Trust};
-use crate::slot::KeySlot;
+use kvorum_command::op::OpWriter;
+use kvorum_command::{ReadOutcome, Run, Target, WireError};
+use kvorum_group::Group;
+use kvorum_keyspace::{Keyspace, Marking, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
+use kvorum_raft::LeaseGuard;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::planted::{self, Bug};
+
+use crate::batch::request_batch::{Load, Trust};
 
 /// One group's lease during a pass.
 pub enum Lease<'g> {
@@ -30,7 +31,7 @@ pub enum LocalRead {
     Answered,
     Due,
     NotOwned,
-    Compute(Box<command::Job>),
+    Compute(Box<kvorum_command::Job>),
 }
 
 impl<'g> Lease<'g> {
@@ -81,7 +82,7 @@ pub enum KeyedOutcome {
     InChunk,
     /// Has to be tried again: there is no lease.
     Pending,
-    Compute(Box<command::Job>),
+    Compute(Box<kvorum_command::Job>),
 }
 
 #[inline]
@@ -155,9 +156,9 @@ fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 /// § A read that finds a key expired by the clock does not decide that by itself. The log deletes the key, and the read
 /// is answered after the deletion.
 fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
-    for key in command::keys_of(keyed.target.row, &keyed.args) {
-        let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);
-        load.chunk.push_silent(command::OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
+    for key in kvorum_command::keys_of(keyed.target.row, &keyed.args) {
+        let body = |writer: &mut OpWriter<'_>| kvorum_command::plan_expire_due([key], writer);
+        load.chunk.push_silent(kvorum_command::OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
     }
     ride_along(keyed, load)
 }

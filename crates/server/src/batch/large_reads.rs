@@ -1,13 +1,14 @@
 //! Reads and writes whose replies are large copies, and so need room (`server/state/budget/`).
 
-use crate::command::{self, Row, WireError};
-use crate::ledger::{ASKED_BYTES_MIN, Grant};
-use crate::planted::{self, Bug};
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
-use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
-use crate::server::client::{ReplyLocation, compute_reply, fetch_ahead};
-use crate::server::state::Shared;
-use crate::task;
+use kvorum_command::{Row, WireError};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::task;
+
+use crate::batch::request_batch::{Job, Pass, RequestBatch, Task};
+use crate::client::{ReplyLocation, compute_reply, fetch_ahead};
+use crate::state::Shared;
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
@@ -96,7 +97,7 @@ impl RequestBatch {
                 return;
             }
             if bytes > REPLY_BYTES_MAX {
-                *job = command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
+                *job = kvorum_command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
             }
             let _room;
             if job.cold_read().is_some_and(|read| read.places().len() > 0) {

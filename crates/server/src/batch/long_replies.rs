@@ -6,12 +6,12 @@
 use std::io;
 
 use bytes::BytesMut;
+use kvorum_raft::Channel;
+use kvorum_topology::NodeId;
 
-use crate::cluster::NodeId;
-use crate::raft::Channel;
-use crate::server::batch::request_batch::{Pass, RequestBatch};
-use crate::server::client::{Output, ReplyLocation, Rest, Session, bytes_of};
-use crate::server::leader::{Exchange, Incoming, Tail};
+use crate::batch::request_batch::{Pass, RequestBatch};
+use crate::client::{Output, ReplyLocation, Rest, Session, bytes_of};
+use crate::leader::{Exchange, Incoming, Tail};
 
 /// The tails of one request batch.
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@
 //! ```
 
 use bytes::BytesMut;
+use kvorum_command::keys_of;
+use kvorum_group::CallOutcome;
 
-use crate::command::keys_of;
-use crate::group::CallOutcome;
-use crate::server::batch::request_batch::{Pass, RequestBatch, Step};
-use crate::server::client::ReplyLocation;
-use crate::server::leader::{Received, Remainder, Response};
+use crate::batch::request_batch::{Pass, RequestBatch, Step};
+use crate::client::ReplyLocation;
+use crate::leader::{Received, Remainder, Response};
 
 /// The reads ahead of the first write are logged only if they and their keys' values are this small. Otherwise they are
 /// answered on their own, for a round trip. § At apply, a large reply could neither wait for room nor be recovered.

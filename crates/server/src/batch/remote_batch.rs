@@ -4,17 +4,17 @@
 //! order of a client's commands is kept in one place.
 
 use bytes::BytesMut;
+use kvorum_command::{Run, WireError};
+use kvorum_group::OUTCOME_BYTES_MAX;
+use kvorum_protocol::REPLY_BYTES_MAX;
+use kvorum_raft::CHANNEL_BYTES_MAX;
+use kvorum_runtime::clock::Boottime;
 
-use crate::clock::Boottime;
-use crate::command::{self, Run, WireError};
-use crate::group::OUTCOME_BYTES_MAX;
-use crate::protocol::REPLY_BYTES_MAX;
-use crate::raft::CHANNEL_BYTES_MAX;
-use crate::server::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
-use crate::server::client::ReplyLocation;
-use crate::server::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
-use crate::server::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
-use crate::server::state::ADMITTED_BYTES_MIN;
+use crate::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
+use crate::client::ReplyLocation;
+use crate::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
+use crate::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
+use crate::state::ADMITTED_BYTES_MIN;
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -35,7 +35,7 @@ pub struct BatchReplies {
 async fn await_long_work(pass: &Pass<'_>) {
     let first = (!pass.requests.is_empty()).then(|| pass.requests.get(0, pass.bytes));
     if let Some(target) =
-        first.and_then(|args| target_of(command::table::resolve(&args).ok()?, &args, pass.shared).ok())
+        first.and_then(|args| target_of(kvorum_command::table::resolve(&args).ok()?, &args, pass.shared).ok())
     {
         route_after_long_work(target.key_slot, pass.shared).await;
     }
@@ -89,7 +89,7 @@ impl RequestBatch {
         let (mut has_write, mut spare) = (false, Spare::default());
         for request in 0..pass.requests.len().min(STEP_COUNT_MAX) {
             let args = pass.requests.get(request, pass.bytes);
-            let dispatch = match command::table::resolve(&args) {
+            let dispatch = match kvorum_command::table::resolve(&args) {
                 Ok(row) if matches!(row.run, Run::Node(_) | Run::Container) => return,
                 Ok(row) => dispatch_keyed(row, &args, pass.shared, pass.session, &mut spare),
                 // The origin runs a newer release.

@@ -5,23 +5,23 @@
 
 use std::sync::Arc;
 
+use kvorum_command::{NodeCommand, Row, Run, Target, WireError};
+use kvorum_config::ReadMode;
+use kvorum_group::{Chunk, Confirmation, Cue, Group};
+use kvorum_keyspace::WARMED_AT_ONCE;
+use kvorum_protocol::{Args, Protocol, Replies, Reply, Requests};
+use kvorum_raft::CHUNK_BYTES_MAX;
+use kvorum_runtime::clock::Boottime;
+use kvorum_topology::NodeId;
 use smallvec::SmallVec;
 
-use crate::clock::Boottime;
-use crate::cluster::NodeId;
-use crate::command::{self, NodeCommand, Row, Run, Target, WireError};
-use crate::config::ReadMode;
-use crate::group::{Chunk, Confirmation, Cue, Group};
-use crate::keyspace::WARMED_AT_ONCE;
-use crate::protocol::{Args, Protocol, Replies, Reply, Requests};
-use crate::raft::CHUNK_BYTES_MAX;
-use crate::server::batch::keyed_step::{KeyedOutcome, KeyedStep, Lease, run_keyed};
-use crate::server::batch::large_reads::within_room;
-use crate::server::batch::long_replies::LongReplies;
-use crate::server::client::{Cueing, ReplyLocation, Session};
-use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::Keyed;
-use crate::server::state::Shared;
+use crate::batch::keyed_step::{KeyedOutcome, KeyedStep, Lease, run_keyed};
+use crate::batch::large_reads::within_room;
+use crate::batch::long_replies::LongReplies;
+use crate::client::{Cueing, ReplyLocation, Session};
+use crate::commands::{self, CommandContext};
+use crate::dispatch::Keyed;
+use crate::state::Shared;
 
 /// A batch ends when it has this many requests, ...
 pub const STEP_COUNT_MAX: usize = 1024;
@@ -120,7 +120,7 @@ pub struct Load {
 #[derive(Debug)]
 pub struct Job {
     pub step: usize,
-    pub job: Box<command::Job>,
+    pub job: Box<kvorum_command::Job>,
 }
 
 #[derive(Debug, Default)]
@@ -265,12 +265,13 @@ impl RequestBatch {
                     let (load_index, load) = (*load, &mut self.loads[*load]);
                     let args = pass.requests.get(step.request, pass.bytes);
                     let (before, words) = (load.chunk.bytes(), args.len());
-                    let listed = command::listed_bytes(target.row, &args, load.group.keyspace(), load.database);
+                    let listed = kvorum_command::listed_bytes(target.row, &args, load.group.keyspace(), load.database);
                     if listed > LISTED_ALONE_BYTES && ran > 1 {
                         ran -= 1;
                         break;
                     }
-                    self.listed_bytes += if listed > 0 && command::is_listed_closely(target.row) { listed } else { 0 };
+                    self.listed_bytes +=
+                        if listed > 0 && kvorum_command::is_listed_closely(target.row) { listed } else { 0 };
                     cueing.iter().for_each(|cueing| load.add_cues(cueing, target.row, &args));
                     let keyed =
                         KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };

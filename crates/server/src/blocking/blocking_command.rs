@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
+use kvorum_command::{AclError, Row, Target, WireError};
+use kvorum_group::BlockingRequest;
+use kvorum_protocol::{Args, OwnedArgs, Reply};
 use tokio::time::Instant;
 
-use crate::command::{AclError, Row, Target, WireError};
-use crate::group::BlockingRequest;
-use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::server::blocking::waiter::{Ending, Waited, Waiter};
-use crate::server::client::{Output, Session};
-use crate::server::leader::{Attempt, Leader, Retry};
-use crate::server::state::{Shared, Signal, Unblocked};
+use crate::blocking::waiter::{Ending, Waited, Waiter};
+use crate::client::{Output, Session};
+use crate::leader::{Attempt, Leader, Retry};
+use crate::state::{Shared, Signal, Unblocked};
 
 /// How often a waiter checks that its group still has a quorum.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_command::{WireError, is_listed_closely, keys_of, listed_bytes};
+use kvorum_control::replication::Route;
+use kvorum_group::{BlockingRequest, ChunkOutcome, Group, Waiting};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Reply, Requests};
+use kvorum_runtime::ledger::ASKED_BYTES_MIN;
+use kvorum_topology::{GroupId, NodeId};
 
-use crate::cluster::{GroupId, NodeId};
-use crate::command::{WireError, is_listed_closely, keys_of, listed_bytes};
-use crate::group::{BlockingRequest, ChunkOutcome, Group, Waiting};
-use crate::ledger::ASKED_BYTES_MIN;
-use crate::protocol::{OwnedArgs, Reply, Requests};
-use crate::replication::Route;
-use crate::server::client::{Output, Session, compute_reply};
-use crate::server::leader::{
+use crate::client::{Output, Session, compute_reply};
+use crate::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
-use crate::server::state::{Departure, Registration, Shared};
-use crate::slot::KeySlot;
+use crate::state::{Departure, Registration, Shared};
 
 /// What the queues of a key take if nobody else awaits it.
 const AWAITED_KEY_BYTES: usize = 2200;

@@ -1,8 +1,9 @@
 //! Logs who has emptied or swapped a database. Each group's leader logs the time that `kvorum backup --until` needs,
 //! because this node's clock may differ from the group's (`group/state_machine/apply.rs`).
 
-use crate::command::Row;
-use crate::server::client::session::Session;
+use kvorum_command::Row;
+
+use crate::client::session::Session;
 
 impl Session {
     /// To be called for each command that has or may have taken effect.

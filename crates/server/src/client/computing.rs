@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_command::WireError;
+use kvorum_protocol::Reply;
 
-use crate::command::WireError;
-use crate::protocol::Reply;
-use crate::raft;
-use crate::server::client::reply_locations::may_adopt;
-use crate::server::client::session::Session;
-use crate::server::state::{Buffer, Meter, Shared};
+use crate::client::reply_locations::may_adopt;
+use crate::client::session::Session;
+use crate::state::{Buffer, Meter, Shared};
 
 /// A long reply is copied in parts of this size.
 const PART_BYTES: usize = 1 << 20;
@@ -41,7 +40,7 @@ pub async fn compute_reply(
         drop(permit);
         reply
     };
-    raft::blocking(work).await.ok()
+    kvorum_raft::blocking(work).await.ok()
 }
 
 /// Appends encoded replies. Long ones are not copied if they are the first, and otherwise other tasks get their turn

@@ -1,10 +1,11 @@
 //! Fetches the cold strings of a client's reads. The wait holds no thread, lock, lease or computing permit.
 
-use crate::command::{Job, WireError};
-use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
-use crate::ledger::{ASKED_BYTES_MIN, Grant};
-use crate::raft::{blocking, pause};
-use crate::server::client::session::Session;
+use kvorum_command::{Job, WireError};
+use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use kvorum_raft::{blocking, pause};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
+
+use crate::client::session::Session;
 
 /// More strings take a worker too long to set up, so their job fetches them on its own thread.
 const PLACE_COUNT_MAX: usize = 2048;

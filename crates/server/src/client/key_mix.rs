@@ -1,8 +1,8 @@
 //! With `--spread`: whether a request's keys lie together, and the error that names two which do not.
 
-use crate::command::WireError;
-use crate::rdb::file::shown_key;
-use crate::slot::{KeySlot, Spread};
+use kvorum_command::WireError;
+use kvorum_keyspace::rdb::file::shown_key;
+use kvorum_protocol::slot::{KeySlot, Spread};
 
 /// The first key, and one with another key slot. If any key is at home, one of these two is.
 #[derive(Debug, Default)]

@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_protocol::slot::Slot;
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{Epoch, GroupId, Hints, Topology};
 
-use crate::clock::Timestamp;
-use crate::cluster::{Epoch, GroupId, Hints, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::protocol::{Protocol, Reply};
-use crate::server::state::Shared;
-use crate::slot::Slot;
+use crate::state::Shared;
 
 const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 
@@ -145,8 +145,9 @@ fn ranges(slots: impl Iterator<Item = Slot>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MetaOp, MoveId, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MetaOp, MoveId, fixture_topology};
 
     struct Look {
         told: Told,

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_protocol::{Protocol, Reply};
 use tokio::io::Interest;
 
-use crate::protocol::{Protocol, Reply};
-use crate::server::client::reply_locations::Rest;
-use crate::server::client::stream::WriteHalf;
-use crate::server::state::{Account, Activity, Buffer, Client, Mailbox, SOCKET_BYTES, Shared};
+use crate::client::reply_locations::Rest;
+use crate::client::stream::WriteHalf;
+use crate::state::{Account, Activity, Buffer, Client, Mailbox, SOCKET_BYTES, Shared};
 
 /// Reply bytes that may wait on a node without `maxmemory-clients`, all connections together.
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -262,7 +262,7 @@ impl<'a> Output<'a> {
     }
 
     /// All that the socket has not taken, in order.
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     pub fn unsent(&self) -> impl Iterator<Item = &[u8]> {
         let mut sent = self.sent_bytes;
         self.waiting
@@ -429,10 +429,10 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::server::client::reply_locations::{ReplyLocation, assemble};
+    use crate::client::reply_locations::{ReplyLocation, assemble};
 
     fn pipelining_client() -> std::sync::Arc<Client> {
-        let client = crate::server::state::Clients::default().stand_in(1, ([127, 0, 0, 1], 1).into());
+        let client = crate::state::Clients::default().stand_in(1, ([127, 0, 0, 1], 1).into());
         client.account.has_backlog.store(true, Ordering::Relaxed);
         client
     }

@@ -3,10 +3,9 @@
 //! § A transaction may hold more than a million commands, and workers also answer heartbeats. So what a worker needs to
 //! know about the commands is summed up as they are queued, and a long list is freed on another thread.
 
-use crate::command::{NodeCommand, Row, Run};
-use crate::protocol::{Args, OwnedArgs};
-use crate::raft;
-use crate::task;
+use kvorum_command::{NodeCommand, Row, Run};
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::task;
 
 /// What a queued command or a watched key counts for beside its bytes, and what each word of a command does.
 pub(super) const OVERHEAD_BYTES: usize = 128;
@@ -81,5 +80,5 @@ impl Drop for QueuedList {
 /// Runs `work`, which goes through about `bytes` bytes: at once if they are few, or else on another thread. `None` if
 /// that thread has failed.
 pub async fn offload_if_long<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    if bytes < LONG_BYTES_MIN { Some(work()) } else { raft::blocking(work).await.ok() }
+    if bytes < LONG_BYTES_MIN { Some(work()) } else { kvorum_raft::blocking(work).await.ok() }
 }

@@ -7,8 +7,7 @@
 //! for.
 
 use bytes::BytesMut;
-
-use crate::protocol::{Cursor, Replies, Reply};
+use kvorum_protocol::{Cursor, Replies, Reply};
 
 /// From this size on a chunk's buffer is sent as it is instead of being copied.
 const ADOPTED_BYTES_MIN: usize = 16 << 10;
@@ -174,9 +173,9 @@ pub fn bytes_of<'a>(reply: &'a Reply, place: &ReplyLocation, buffers: &'a [Repli
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kvorum_protocol::Protocol;
 
     use super::*;
-    use crate::protocol::Protocol;
 
     fn own(start: usize, end: usize) -> ReplyLocation {
         ReplyLocation::Own { start, end }

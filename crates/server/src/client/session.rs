@@ -4,23 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use kvorum_command::acl::{DEFAULT_USER, Permissions};
+use kvorum_command::{AclError, Row};
+use kvorum_control::bootstrap::Callee;
+use kvorum_group::CallTicket;
+use kvorum_keyspace::Marking;
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, Protocol, WORKER_WORD_COUNT_MAX};
+use kvorum_raft::Channel;
+use kvorum_runtime::clock::Boottime;
+use kvorum_topology::{Address, GroupId, NodeId};
 use tokio::sync::broadcast;
 
-use crate::acl::{DEFAULT_USER, Permissions};
-use crate::bootstrap::Callee;
-use crate::clock::Boottime;
-use crate::cluster::{Address, GroupId, NodeId};
-use crate::command::{AclError, Row};
-use crate::group::CallTicket;
-use crate::keyspace::Marking;
-use crate::protocol::{Args, Protocol, WORKER_WORD_COUNT_MAX};
-use crate::raft::Channel;
-use crate::server::client::tracking::SessionTracking;
-use crate::server::client::transaction::{Transaction, Watched};
-use crate::server::client::write_sampler::WriteSampler;
-use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};
-use crate::server::stats::DenialContext;
-use crate::slot::SlotSet;
+use crate::client::tracking::SessionTracking;
+use crate::client::transaction::{Transaction, Watched};
+use crate::client::write_sampler::WriteSampler;
+use crate::state::{Client, ClientNames, Shared, Signal, SyncOptions};
+use crate::stats::DenialContext;
 
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

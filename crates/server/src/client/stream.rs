@@ -7,10 +7,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use kvorum_config::tls::{self, TlsSocket};
 use tokio::io::{AsyncRead, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
-
-use crate::tls::{self, TlsSocket};
 
 /// A non-blocking socket that can move to any thread.
 #[derive(Debug)]

@@ -1,12 +1,12 @@
 //! A connection's side of client tracking: which of its commands the node's observer has to hear of. Hot path.
 
 use bytes::Bytes;
+use kvorum_command::{ClientCommand, Row, Run};
+use kvorum_group::{Cue, Observation};
+use kvorum_protocol::Args;
 
-use crate::command::{self, ClientCommand, Row, Run};
-use crate::group::{Cue, Observation};
-use crate::protocol::Args;
-use crate::server::client::session::Session;
-use crate::server::state::{Shared, TrackingMode};
+use crate::client::session::Session;
+use crate::state::{Shared, TrackingMode};
 
 /// The session's copy of what the tracker knows of it.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -77,7 +77,7 @@ impl Session {
     /// sent meanwhile, the keys are invalidated again behind the reply.
     pub fn end_blocking_read(&self, invalidation_count: u64, row: &'static Row, args: &Args<'_>, shared: &Shared) {
         if shared.tracker.invalidation_count(&self.client) != invalidation_count {
-            shared.tracker.invalidate_for(&self.client, Some(&command::keys_of(row, args).collect::<Vec<_>>()));
+            shared.tracker.invalidate_for(&self.client, Some(&kvorum_command::keys_of(row, args).collect::<Vec<_>>()));
         }
     }
 
@@ -120,5 +120,5 @@ impl SessionTracking {
 }
 
 fn keys_of(row: &'static Row, args: &Args<'_>) -> Vec<Bytes> {
-    command::keys_of(row, args).map(Bytes::copy_from_slice).collect()
+    kvorum_command::keys_of(row, args).map(Bytes::copy_from_slice).collect()
 }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use kvorum_command::acl::{Permissions, database_selected_by};
+use kvorum_command::{AclError, Flag, Row, TransactionError, WireError};
+use kvorum_group::Watch;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_raft::ChannelSender;
 
-use crate::acl::{Permissions, database_selected_by};
-use crate::command::{AclError, Flag, Row, TransactionError, WireError};
-use crate::group::Watch;
-use crate::protocol::Args;
-use crate::raft::ChannelSender;
-use crate::server::client::KeyMix;
-use crate::server::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
-use crate::server::state::{Client, Registration};
-use crate::slot::{KeySlot, Spread};
+use crate::client::KeyMix;
+use crate::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
+use crate::state::{Client, Registration};
 
 /// The most that a transaction may queue, and that a transaction or script may write.
 pub const TRANSACTION_BYTES_MAX: usize = 256 << 20;

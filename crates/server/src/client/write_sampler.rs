@@ -8,13 +8,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvorum_raft::WriteTrace;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::metrics::{StageTimes, WriteStage};
 use parking_lot::Mutex;
 
-use crate::clock::Boottime;
-use crate::metrics::{StageTimes, WriteStage};
-use crate::raft::WriteTrace;
-use crate::server::state::Shared;
-use crate::server::stats::LatencyEvent;
+use crate::state::Shared;
+use crate::stats::LatencyEvent;
 
 /// One writing pipeline in this many is sampled. A prime, so that an application that repeats a cycle of commands has
 /// each of them sampled.

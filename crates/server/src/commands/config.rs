@@ -5,20 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::acl::UserFile;
-use crate::cluster::{CONFIG_LEVEL, Topology};
-use crate::collections::SortedMap;
-use crate::command::{ConfigCommand, WireError};
-use crate::config::{ConfigTable, Storage, Syntax};
-use crate::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
-use crate::protocol::{Args, Reply};
-use crate::raft;
-use crate::server::commands::clients::{Failure, acl};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::lookups;
-use crate::server::state::Shared;
-use crate::server::stats::Baseline;
-use crate::task;
+use kvorum_command::acl::UserFile;
+use kvorum_command::{ConfigCommand, WireError};
+use kvorum_config::{ConfigTable, Storage, Syntax};
+use kvorum_control::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::task;
+use kvorum_topology::{CONFIG_LEVEL, Topology};
+
+use crate::commands::clients::{Failure, acl};
+use crate::commands::context::CommandContext;
+use crate::commands::info::lookups;
+use crate::state::Shared;
+use crate::stats::Baseline;
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -148,7 +148,7 @@ fn changes<'a>(args: &Args<'a>) -> Result<Vec<(&'a str, &'a str)>, WireError> {
 
 fn reset_statistics(shared: &Shared) {
     shared.stats.reset();
-    crate::task::reset_longest_stretch();
+    kvorum_runtime::task::reset_longest_stretch();
     let counters: Vec<_> =
         shared.replication.replicas.groups().iter().map(|group| group.keyspace().counters()).collect();
     let (hits, misses) = lookups(shared);
@@ -176,7 +176,7 @@ fn reset_statistics(shared: &Shared) {
 /// Records in the data directory whether the node has a password now, before the client gets its reply. The new
 /// password is in force even if this fails, so a failure is logged and the reply stays OK.
 async fn update_password_record(shared: Arc<Shared>) {
-    let updated = raft::blocking(move || {
+    let updated = kvorum_raft::blocking(move || {
         let _one_at_a_time = shared.rewriting.lock();
         let (config, password) = (&shared.config, shared.parameters.tunables().requirepass.clone());
         let Some(password) = password else { return forget_password(&config.data_dir) };
@@ -204,7 +204,7 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
         };
         acl::save_with(&shared, write).await
     } else {
-        raft::blocking(move || write_file(&writer, &path, None)).await.flatten().map_err(rewrite_error)
+        kvorum_raft::blocking(move || write_file(&writer, &path, None)).await.flatten().map_err(rewrite_error)
     }
 }
 
@@ -227,10 +227,11 @@ fn rewrite_error(error: impl std::fmt::Display) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_config::Config;
+    use kvorum_protocol::{OwnedArgs, Protocol};
+
     use super::*;
-    use crate::config::Config;
-    use crate::protocol::{OwnedArgs, Protocol};
-    use crate::server::commands::fixture::args;
+    use crate::commands::fixture::args;
 
     fn answer(run: fn(&Args<'_>, &ConfigTable, &mut Reply), table: &ConfigTable, words: &[&[u8]]) -> String {
         let mut reply = Reply::new(Protocol::Resp3);
@@ -240,7 +241,7 @@ mod tests {
     }
 
     fn get_of_two(words: &Args<'_>, table: &ConfigTable, reply: &mut Reply) {
-        get(words, table, &crate::cluster::fixture_topology(2, 5, 2), reply);
+        get(words, table, &kvorum_topology::fixture_topology(2, 5, 2), reply);
     }
 
     fn set(words: &Args<'_>, table: &ConfigTable, reply: &mut Reply) {

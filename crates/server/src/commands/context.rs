@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::protocol::Reply;
-use crate::server::client::Session;
-use crate::server::state::Shared;
+use kvorum_protocol::Reply;
+
+use crate::client::Session;
+use crate::state::Shared;
 
 /// The version whose behaviour clients may count on; the node's own is printed beside it.
 pub const REDIS_VERSION: &str = "7.4.0";

@@ -1,6 +1,6 @@
 //! Requests for the tests of this folder.
 
-use crate::protocol::OwnedArgs;
+use kvorum_protocol::OwnedArgs;
 
 /// A request of the given words.
 pub fn args(words: &[&[u8]]) -> OwnedArgs {

@@ -1,12 +1,12 @@
 //! REPLICAOF, and the settings that say how to log in to the source.
 
-use crate::cluster::{FollowSource, LinkState};
-use crate::command::WireError;
+use kvorum_command::WireError;
+use kvorum_control::replication::FollowChange;
+use kvorum_protocol::Args;
+use kvorum_topology::{FollowSource, LinkState};
 
-use crate::protocol::Args;
-use crate::replication::FollowChange;
-use crate::server::commands::context::CommandContext;
-use crate::server::state::Shared;
+use crate::commands::context::CommandContext;
+use crate::state::Shared;
 
 const HOST_BYTES_MAX: usize = 255;
 /// The user's name and password together.
@@ -31,7 +31,7 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 /// Parses REPLICAOF's arguments. Omitted values come from this node's settings.
-pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<FollowChange, WireError> {
+pub fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<FollowChange, WireError> {
     let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
     let setting = |name| shared.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
     let words: Vec<&str> = args.iter().map(str::from_utf8).collect::<Result<_, _>>().map_err(|_| WireError::Syntax)?;

@@ -10,23 +10,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use kvorum_command::WireError;
+use kvorum_group::{ChunkOutcome, Group};
+use kvorum_protocol::{Args, Protocol, Reply};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::random;
+use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
-use crate::cluster::GroupId;
-use crate::collections::CollectTree;
-use crate::command::WireError;
-use crate::group::{ChunkOutcome, Group};
-use crate::protocol::{Args, Protocol, Reply};
-use crate::random;
-use crate::server::client::{Flow, append_long, growing_reply_bytes_max};
-use crate::server::commands::across;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::{read_all, settled_groups};
-use crate::server::commands::scan::append_keys;
-use crate::server::commands::search::drop_all_indexes;
-use crate::server::leader::{Deadline, refusal_of_flush};
-use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::server::state::Shared;
+use crate::client::{Flow, append_long, growing_reply_bytes_max};
+use crate::commands::across;
+use crate::commands::context::CommandContext;
+use crate::commands::led::{read_all, settled_groups};
+use crate::commands::scan::append_keys;
+use crate::commands::search::drop_all_indexes;
+use crate::leader::{Deadline, refusal_of_flush};
+use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
+use crate::state::Shared;
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {

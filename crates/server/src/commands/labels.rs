@@ -3,14 +3,15 @@
 //! § Every node answers for the whole cluster, in both modes. Each group's leader reads its own series
 //! (`per_group/labels.rs`), and each slot is covered once.
 
-use crate::acl::Permissions;
-use crate::command::{self, Argv, FoundGroups, FoundSeries, LabelCommand, LabelError, LabelQuery, Row, WireError};
-use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::server::client::{append_long, compute_reply, offload_if_long};
-use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Covered, Labelled, Question, Task, read_slots};
-use crate::slot::SlotSet;
-use crate::task;
+use kvorum_command::acl::Permissions;
+use kvorum_command::{Argv, FoundGroups, FoundSeries, LabelCommand, LabelError, LabelQuery, Row, WireError};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, OwnedArgs, Reply};
+use kvorum_runtime::task;
+
+use crate::client::{append_long, compute_reply, offload_if_long};
+use crate::commands::context::CommandContext;
+use crate::per_group::{Covered, Labelled, Question, Task, read_slots};
 
 pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     match answer(which, args, context).await {
@@ -20,7 +21,7 @@ pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut Comm
 }
 
 async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Reply, WireError> {
-    let (shared, session, row) = (context.shared, &mut *context.session, command::table::resolve(args)?);
+    let (shared, session, row) = (context.shared, &mut *context.session, kvorum_command::table::resolve(args)?);
     let (needed, current) =
         (Task::Labels { room_bytes: 0 }.level(), shared.replication.replicas.newest_topology().level());
     if current < needed {

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
-use crate::cluster::GroupId;
-use crate::command::WireError;
-use crate::group::Group;
-use crate::replication::Route;
-use crate::server::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
-use crate::server::per_group::ReadAllError;
-use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use kvorum_command::WireError;
+use kvorum_control::replication::Route;
+use kvorum_group::Group;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::GroupId;
+
+use crate::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
+use crate::per_group::ReadAllError;
+use crate::state::Shared;
 
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
 pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<Arc<Group>>, WireError> {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use kvorum_runtime::task::Spawn;
 use tokio::task::JoinSet;
 
-use crate::server::commands::clients::client_search;
-use crate::server::commands::info::traffic;
-use crate::server::commands::peer_questions::{Question, encode};
-use crate::server::commands::scripts::script_sharing;
-use crate::server::state::Shared;
-use crate::task::Spawn;
+use crate::commands::clients::client_search;
+use crate::commands::info::traffic;
+use crate::commands::peer_questions::{Question, encode};
+use crate::commands::scripts::script_sharing;
+use crate::state::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
 const LOADS_AT_ONCE: usize = 64;

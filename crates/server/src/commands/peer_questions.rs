@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use kvorum_script::Origin;
+use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{FIRST_LEVEL, NodeId};
-use crate::script::Origin;
-use crate::server::commands::info::key_surveys::Survey;
-use crate::server::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
+use crate::commands::info::key_surveys::Survey;
+use crate::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
 
 /// The longest that a paused peer delays a command. After that it counts as silent and is not asked again.
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);

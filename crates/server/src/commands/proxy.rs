@@ -1,8 +1,8 @@
 //! The commands that a proxy refuses: those that write a file, and those that change the cluster's layout or
 //! password.
 
-use crate::command::{ClusterChange, ClusterCommand, ConfigCommand, NodeCommand};
-use crate::protocol::Args;
+use kvorum_command::{ClusterChange, ClusterCommand, ConfigCommand, NodeCommand};
+use kvorum_protocol::Args;
 
 const NO_FILES: &str = "ERR a proxy writes no files; send this command to a server";
 const NO_LAYOUT: &str = "ERR a proxy does not manage the cluster; send this command to a server";

@@ -1,13 +1,14 @@
 //! PUBLISH, SUBSCRIBE and their variants, PUBSUB and MONITOR, and what a client that listens may run.
 
-use crate::command::{
+use kvorum_command::{
     ChannelKind, Flag, NodeCommand, PubsubCommand, PubsubError, Row, Run, SubscriptionKind, WireError,
 };
-use crate::protocol::{Args, Protocol, Reply};
-use crate::server::client::{Session, whole_reply_bytes_max};
-use crate::server::commands::context::CommandContext;
-use crate::server::pubsub;
-use crate::server::state::{Confirm, Registration, SUBSCRIPTION_BYTES, Shared, Signal};
+use kvorum_protocol::{Args, Protocol, Reply};
+
+use crate::client::{Session, whole_reply_bytes_max};
+use crate::commands::context::CommandContext;
+use crate::pubsub;
+use crate::state::{Confirm, Registration, SUBSCRIPTION_BYTES, Shared, Signal};
 
 /// Whether a command is part of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,19 +1,20 @@
 //! Which function answers which command, and when: inline or as a barrier. Hot path: PING.
 
-use crate::command::{
-    self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError, command_reply_with, modules_reply,
+use kvorum_command::{
+    ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError, command_reply_with, modules_reply,
 };
-use crate::protocol::Args;
-use crate::server::backup;
-use crate::server::client::Flow;
-use crate::server::commands::clients::{acl, client, connection};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::{self, hot_keys, memory, observe};
-use crate::server::commands::pubsub::{self, Setting};
-use crate::server::commands::scripts::{function, script};
-use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
-use crate::server::per_group::await_earlier_messages;
-use crate::server::state::Shared;
+use kvorum_protocol::Args;
+
+use crate::backup;
+use crate::client::Flow;
+use crate::commands::clients::{acl, client, connection};
+use crate::commands::context::CommandContext;
+use crate::commands::info::{self, hot_keys, memory, observe};
+use crate::commands::pubsub::{self, Setting};
+use crate::commands::scripts::{function, script};
+use crate::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
+use crate::per_group::await_earlier_messages;
+use crate::state::Shared;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
 pub fn runs_inline(command: NodeCommand) -> bool {
@@ -43,7 +44,7 @@ fn inline_function(command: NodeCommand) -> Option<fn(&Args<'_>, &mut CommandCon
         NodeCommand::Failover => |_, context| WireError::UseClusterFailover.reply(context.reply),
         NodeCommand::Publish(ChannelKind::Shard) => |args, context| pubsub::publish(ChannelKind::Shard, args, context),
         NodeCommand::Publish(ChannelKind::Plain) => |args, context| pubsub::publish(ChannelKind::Plain, args, context),
-        NodeCommand::Help => |args, context| command::help_reply(args, context.reply),
+        NodeCommand::Help => |args, context| kvorum_command::help_reply(args, context.reply),
         // Any command may be a barrier, and `run_barrier` lists them all.
         _ => return None,
     })
@@ -116,7 +117,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Bgrewriteaof => backup::background_rewrite(context.shared, context.reply),
         NodeCommand::Replconf => backup::replconf(args, context.shared, context.session, context.reply).await,
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
-        NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),
+        NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(_) => {
             await_earlier_messages(context.shared.replication.replicas.node(), context.shared, context.session).await;

@@ -20,20 +20,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::{FilterError, WireError, integer_argument};
+use kvorum_group::Group;
+use kvorum_keyspace::Keyspace;
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::{FilterError, WireError, integer_argument};
-use crate::group::Group;
-use crate::keyspace::Keyspace;
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
-use crate::server::client::whole_reply_bytes_max;
-use crate::server::commands::across::{self, ScanScope};
-use crate::server::commands::cluster::parse_key_slot;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::read_all;
-use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_part, read_slice};
-use crate::server::state::{LedGroup, ScanMarks};
-use crate::slot::SlotSet;
+use crate::client::whole_reply_bytes_max;
+use crate::commands::across::{self, ScanScope};
+use crate::commands::cluster::parse_key_slot;
+use crate::commands::context::CommandContext;
+use crate::commands::led::read_all;
+use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_part, read_slice};
+use crate::state::{LedGroup, ScanMarks};
 
 /// The most keys that one SCAN visits. COUNT is only a hint, and one call must not take unbounded time and memory.
 const SCAN_KEYS_MAX: usize = 100_000;

@@ -1,10 +1,10 @@
 //! Tests of SCAN: its words and its cursor.
 
 use futures_util::FutureExt;
+use kvorum_protocol::{OwnedArgs, Protocol};
 
 use super::*;
-use crate::protocol::{OwnedArgs, Protocol};
-use crate::server::per_group::merge;
+use crate::per_group::merge;
 
 /// A request made of words without spaces.
 fn with_args<T>(text: &str, check: impl FnOnce(&Args<'_>) -> T) -> T {

@@ -1,11 +1,12 @@
 //! STANDBY: a standby's calls to its source, and an operator's orders to either.
 
-use crate::cluster::Login;
-use crate::command::{NodeCommand, WireError};
-use crate::protocol::Args;
-use crate::server::commands::context::CommandContext;
-use crate::server::state::Shared;
-use crate::standby::{OrderError, Site, dial_by_tcp, parse_login};
+use kvorum_command::{NodeCommand, WireError};
+use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login};
+use kvorum_protocol::Args;
+use kvorum_topology::Login;
+
+use crate::commands::context::CommandContext;
+use crate::state::Shared;
 
 pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_command::{WireError, integer_argument, parse_integer};
+use kvorum_config::Storage;
+use kvorum_protocol::Args;
+use kvorum_raft::MembershipStatus;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::command::{WireError, integer_argument, parse_integer};
-use crate::config::Storage;
-use crate::protocol::Args;
-use crate::raft::MembershipStatus;
-use crate::server::client::Session;
-use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Durability, Progress, Question, ask_once, progress_of};
-use crate::server::state::{Shared, Signal, Unblocked};
+use crate::client::Session;
+use crate::commands::context::CommandContext;
+use crate::per_group::{Durability, Progress, Question, ask_once, progress_of};
+use crate::state::{Shared, Signal, Unblocked};
 
 /// The pause between two looks at the replicas' progress, which is not announced.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -192,8 +192,9 @@ fn count_implied_by_quorum(status: &MembershipStatus) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn parsed(line: &str) -> Result<Request, WireError> {
         parse(&OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>()).args())

@@ -1,17 +1,17 @@
 //! WATCH and UNWATCH. A watch lives on the leader of its keys' group; see `group/replica/watching.rs`.
 
 use bytes::Bytes;
+use kvorum_command::{TransactionError, WireError, table};
+use kvorum_group::Group;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_topology::NodeId;
 
-use crate::cluster::NodeId;
-use crate::command::{TransactionError, WireError, table};
-use crate::group::Group;
-use crate::protocol::{Args, OwnedArgs};
-use crate::server::client::{RemoteWatch, Session};
-use crate::server::commands::context::CommandContext;
-use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
-use crate::server::per_group::read_leading;
-use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use crate::client::{RemoteWatch, Session};
+use crate::commands::context::CommandContext;
+use crate::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
+use crate::per_group::read_leading;
+use crate::state::Shared;
 
 /// § WATCH is a barrier, so the connection's earlier writes are applied and do not break it.
 pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {

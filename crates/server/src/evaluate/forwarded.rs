@@ -1,15 +1,15 @@
 //! Transactions and scripts on their way from an origin to a leader, and their answers on the way back.
 
 use bytes::Bytes;
+use kvorum_command::{Run, table};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Requests};
+use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Run, table};
-use crate::planted::{self, Bug};
-use crate::protocol::{Args, Requests};
-use crate::server::client::{Queued, QueuedList, Watched};
-use crate::server::evaluate::request::{Answer, Request, Routable, Series, Work};
-use crate::server::leader::{Call, CallWriter, read_commands};
-use crate::slot::KeySlot;
+use crate::client::{Queued, QueuedList, Watched};
+use crate::evaluate::request::{Answer, Request, Routable, Series, Work};
+use crate::leader::{Call, CallWriter, read_commands};
 
 /// Room for what a response appends to its answers.
 const TRAILER_BYTES: usize = 64;

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_command::WireError;
+use kvorum_group::{CallId, CallOutcome};
+use kvorum_protocol::Reply;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId};
 
-use crate::cluster::{GroupId, NodeId};
-use crate::command::WireError;
-use crate::group::{CallId, CallOutcome};
-use crate::planted::{self, Bug};
-use crate::protocol::Reply;
-use crate::server::client::{Session, offload_if_long};
-use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
-use crate::server::evaluate::note::{Note, answers_of};
-use crate::server::evaluate::planned;
-use crate::server::evaluate::proposal::answer_with;
-use crate::server::evaluate::request::{Answer, Request, Routable, Series};
-use crate::server::leader::{Attempt, Exchange, Purpose, Received, Response, Subject};
-use crate::server::state::Shared;
+use crate::client::{Session, offload_if_long};
+use crate::evaluate::forwarded::{decode_answers, encode_requests};
+use crate::evaluate::note::{Note, answers_of};
+use crate::evaluate::planned;
+use crate::evaluate::proposal::answer_with;
+use crate::evaluate::request::{Answer, Request, Routable, Series};
+use crate::leader::{Attempt, Exchange, Purpose, Received, Response, Subject};
+use crate::state::Shared;
 
 /// A series whose call is under way.
 pub struct Forwarded {

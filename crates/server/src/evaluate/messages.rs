@@ -8,14 +8,14 @@ use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::{ChannelKind, WireError};
+use kvorum_group::Evaluation;
+use kvorum_protocol::{Args, Reply};
 
-use crate::command::{ChannelKind, WireError};
-use crate::group::Evaluation;
-use crate::protocol::{Args, Reply};
-use crate::server::evaluate::request::{Answer, Caller, Message};
-use crate::server::evaluate::run::Running;
-use crate::server::pubsub;
-use crate::server::state::{MessageId, Shared};
+use crate::evaluate::request::{Answer, Caller, Message};
+use crate::evaluate::run::Running;
+use crate::pubsub;
+use crate::state::{MessageId, Shared};
 
 /// Applying an entry must not take long, so a request with more messages leaves them to its connection.
 const MESSAGES_AT_APPLY_MAX: usize = 1024;

@@ -4,11 +4,11 @@
 //! The marker's note is a [`Note`], encoded by postcard. Statistics are left out.
 
 use bytes::Bytes;
+use kvorum_group::{CallId, OUTCOME_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::group::{CallId, OUTCOME_BYTES_MAX};
-use crate::server::evaluate::request::{Answer, Message, Piece};
-use crate::server::state::MessageId;
+use crate::evaluate::request::{Answer, Message, Piece};
+use crate::state::MessageId;
 
 /// Generic, so that the leader can encode answers that it only borrows.
 #[derive(Debug, Serialize, Deserialize)]

@@ -11,19 +11,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{Chunk, ChunkOutcome, Group};
+use kvorum_protocol::slot::Spread;
+use kvorum_protocol::{Protocol, Replies, Reply};
+use kvorum_runtime::clock::{Boottime, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::clock::{Boottime, Timestamp};
-use crate::group::{Chunk, ChunkOutcome, Group};
-use crate::protocol::{Protocol, Replies, Reply};
-use crate::server::client::{Queued, Session};
-use crate::server::evaluate::note::Note;
-use crate::server::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
-use crate::server::evaluate::tally::Tally;
-use crate::server::evaluate::waiters_turn::WaitersTurn;
-use crate::server::leader::{Attempt, refusal_at, target_of};
-use crate::server::state::Shared;
-use crate::slot::Spread;
+use crate::client::{Queued, Session};
+use crate::evaluate::note::Note;
+use crate::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
+use crate::evaluate::tally::Tally;
+use crate::evaluate::waiters_turn::WaitersTurn;
+use crate::leader::{Attempt, refusal_at, target_of};
+use crate::state::Shared;
 
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_group::{ChunkOutcome, Group, Reach};
+use kvorum_protocol::Reply;
+use kvorum_topology::GroupId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::cluster::GroupId;
-use crate::group::{ChunkOutcome, Group, Reach};
-use crate::protocol::Reply;
-use crate::server::client::Session;
-use crate::server::evaluate::planned::{planned_count, propose_planned};
-use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Series};
-use crate::server::evaluate::run::answer_all;
-use crate::server::leader::Attempt;
-use crate::server::state::Shared;
+use crate::client::Session;
+use crate::evaluate::planned::{planned_count, propose_planned};
+use crate::evaluate::request::{Answer, Caller, Piece, Request, Series};
+use crate::evaluate::run::answer_all;
+use crate::leader::Attempt;
+use crate::state::Shared;
 
 /// What a group has made of a series.
 #[must_use = "the session has to take it in"]

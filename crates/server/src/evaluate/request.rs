@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::acl::Permissions;
+use kvorum_command::{ChannelKind, Flag, NodeCommand, Row, Run, keys_of};
+use kvorum_group::CallId;
+use kvorum_keyspace::Marking;
+use kvorum_protocol::Protocol;
+use kvorum_protocol::slot::KeySlot;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Permissions;
-use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run, keys_of};
-use crate::group::CallId;
-use crate::keyspace::Marking;
-use crate::protocol::Protocol;
-use crate::server::client::{Cueing, Queued, QueuedList, Watched};
-use crate::server::evaluate::tally::Tally;
-use crate::server::state::{Client, MessageId, Shared};
-use crate::slot::KeySlot;
+use crate::client::{Cueing, Queued, QueuedList, Watched};
+use crate::evaluate::tally::Tally;
+use crate::state::{Client, MessageId, Shared};
 
 #[derive(Debug)]
 pub struct Request {

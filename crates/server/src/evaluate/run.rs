@@ -2,23 +2,24 @@
 //!
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
-use crate::clock::Boottime;
-use crate::command::{
+use kvorum_command::{
     ChannelKind, Flag, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument,
 };
-use crate::group::{Evaluation, Group};
-use crate::keyspace::NotOwned;
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
-use crate::script::{Origin, Stop};
-use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
-use crate::server::evaluate::note::Note;
-use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
-use crate::server::evaluate::tally::Tally;
-use crate::server::evaluate::waiters_turn::WaitersTurn;
-use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
-use crate::server::leader::{refusal_at, target_of};
-use crate::server::state::Source;
-use crate::slot::{KeySlot, Spread};
+use kvorum_group::{Evaluation, Group};
+use kvorum_keyspace::NotOwned;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
+use kvorum_runtime::clock::Boottime;
+use kvorum_script::{Origin, Stop};
+
+use crate::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
+use crate::evaluate::note::Note;
+use crate::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
+use crate::evaluate::tally::Tally;
+use crate::evaluate::waiters_turn::WaitersTurn;
+use crate::evaluate::whole_keyspace::is_whole_keyspace;
+use crate::leader::{refusal_at, target_of};
+use crate::state::Source;
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.
 const REPLIES_BYTES_MAX: usize = 1 << 20;

@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kvorum_command::{
+    AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
+};
+use kvorum_group::Group;
+use kvorum_protocol::slot::Spread;
+use kvorum_protocol::{Args, OwnedArgs, Reply};
+use kvorum_runtime::clock::{Boottime, ProcessorTime};
+use kvorum_script::{Flags, Host, Limits, Origin, Permission, Program, Scripts, Stop};
 use smallvec::SmallVec;
 
-use crate::clock::{Boottime, ProcessorTime};
-use crate::command::{
-    self, AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
-};
-use crate::group::Group;
-use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Scripts, Stop};
-use crate::server::client::{KeyMix, Session};
-use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
-use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
-use crate::server::leader::{refusal_at, target_of};
-use crate::server::state::{RunningScript, Source};
-use crate::server::stats::Verdict;
-use crate::slot::Spread;
+use crate::client::{KeyMix, Session};
+use crate::commands::{self, CommandContext};
+use crate::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
+use crate::evaluate::whole_keyspace::is_whole_keyspace;
+use crate::leader::{refusal_at, target_of};
+use crate::state::{RunningScript, Source};
+use crate::stats::Verdict;
 
 /// What a message that waits for the commit counts for beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: u64 = 128;
@@ -56,7 +56,7 @@ enum NotRun {
 impl Running<'_, '_> {
     /// Runs EVAL, FCALL or one of their kin, and appends its reply.
     pub fn script(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        crate::task::name_command(row.name);
+        kvorum_runtime::task::name_command(row.name);
         self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
         let Some(program) = self.program(row, args, reply)? else { return Ok(()) };
         let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);
@@ -75,7 +75,7 @@ impl Running<'_, '_> {
         let grant = (!is_brief).then(|| shared.scripts.grant_heap(configured_bytes));
         let memory_bytes = grant.as_ref().map_or(configured_bytes, |grant| grant.bytes() as usize);
         let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
-        let (keys, arguments) = words.split_at(command::keys_of(row, args).count());
+        let (keys, arguments) = words.split_at(kvorum_command::keys_of(row, args).count());
         let mut host = ScriptHost {
             first_key: keys.first().copied(),
             registered: shared.running_scripts.begin(&program, args),
@@ -119,7 +119,7 @@ impl Running<'_, '_> {
     fn program(&mut self, row: &Row, args: &Args<'_>, reply: &mut Reply) -> Result<Option<Program>, Interruption> {
         let Run::Node(NodeCommand::Eval(source)) = row.run else { unreachable!("only these commands run scripts") };
         let shared = &self.caller.shared;
-        let found = match (command::key_slot_of(row, args), source) {
+        let found = match (kvorum_command::key_slot_of(row, args), source) {
             (Err(error), _) if error != WireError::CrossSlot => Err(error),
             (_, ScriptSource::Text) if let Some(script) = shared.scripts.with_source(&args[1]) => {
                 Ok(Program::Script(script))
@@ -219,8 +219,8 @@ impl Host for ScriptHost<'_, '_, '_> {
 
     fn poll(&mut self) -> Result<(), Stop> {
         // No time passes within a step of a simulation, so there a script has time for a hundred polls.
-        #[cfg(test)]
-        if crate::clock::simulated::clocks().is_some() {
+        #[cfg(debug_assertions)]
+        if kvorum_runtime::clock::simulated::clocks().is_some() {
             self.time_limit = self.time_limit.saturating_sub(Duration::from_millis(50));
         }
         let now = Boottime::now();
@@ -262,7 +262,7 @@ impl ScriptHost<'_, '_, '_> {
             Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
                 let target = self.target_of(row, args)?;
                 if let Some(waiters) = self.running.place.as_ref().and_then(|place| place.waiters)
-                    && command::keys_of(row, args).any(|key| waiters.comes_before_use_of(key))
+                    && kvorum_command::keys_of(row, args).any(|key| waiters.comes_before_use_of(key))
                 {
                     return Err(Interruption::Reroute.into());
                 }
@@ -285,7 +285,7 @@ impl ScriptHost<'_, '_, '_> {
         let target = target.map_err(|error| match error {
             // § With `--spread`, a script that reaches a foreign key is discarded whole, even through `pcall`.
             _ if error.is_cross_slot() && Spread::is_on() => NotRun::from(Interruption::Refused(
-                KeyMix::of(self.first_key.into_iter().chain(command::keys_of(row, args))).error(),
+                KeyMix::of(self.first_key.into_iter().chain(kvorum_command::keys_of(row, args))).error(),
             )),
             WireError::WithSpread(_) => Interruption::Refused(error).into(),
             _ if error.is_cross_slot() => shared.advise(EvalError::CrossSlot.into()).into(),
@@ -319,7 +319,7 @@ impl ScriptHost<'_, '_, '_> {
     ) -> Result<(), NotRun> {
         let caller = self.running.caller;
         match command {
-            NodeCommand::Select => match command::database_argument(&args[1]) {
+            NodeCommand::Select => match kvorum_command::database_argument(&args[1]) {
                 Ok(database) => {
                     self.running.database = database;
                     reply.ok();

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use kvorum_command::{Denial, Row, table};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Denial, Row, table};
-use crate::server::state::{Client, Shared};
-use crate::server::stats::{DenialContext, Stats, Verdict};
+use crate::state::{Client, Shared};
+use crate::stats::{DenialContext, Stats, Verdict};
 
 /// A script chooses the texts of its errors. Only the first word counts, and only so many different ones.
 const ERROR_COUNT_MAX: usize = 128;

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::keys_of;
-use crate::group::{Evaluation, Group};
-use crate::server::evaluate::request::{Request, Series};
+use kvorum_command::keys_of;
+use kvorum_group::{Evaluation, Group};
+
+use crate::evaluate::request::{Request, Series};
 
 pub struct WaitersTurn {
     /// The first request that differs in kind from the one before it.

@@ -1,13 +1,14 @@
 //! KEYS, SCAN, RANDOMKEY, DBSIZE and the flushes inside a transaction or script, where they see its earlier writes.
 
-use crate::command::{Flag, NodeCommand, Row, TransactionError, WireError};
-use crate::keyspace::Time;
-use crate::protocol::{Args, Reply};
-use crate::random;
-use crate::server::commands::{is_flush_mode, keys_at, scan_at};
-use crate::server::evaluate::run::{Interruption, Place, Running};
-use crate::server::leader::refusal_of_flush;
-use crate::slot::KeySlot;
+use kvorum_command::{Flag, NodeCommand, Row, TransactionError, WireError};
+use kvorum_keyspace::Time;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::random;
+
+use crate::commands::{is_flush_mode, keys_at, scan_at};
+use crate::evaluate::run::{Interruption, Place, Running};
+use crate::leader::refusal_of_flush;
 
 pub fn is_whole_keyspace(command: NodeCommand) -> bool {
     use NodeCommand::{Dbsize, Flushall, Flushdb, Keys, Randomkey, Scan};

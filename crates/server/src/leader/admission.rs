@@ -1,16 +1,17 @@
 //! Where a command's keys lie, and whether their group can take the command now. Hot path.
 
-use crate::command::{self, Row, Target, WireError};
-use crate::group::Group;
-use crate::protocol::Args;
-use crate::server::client::KeyMix;
-use crate::server::state::Shared;
-use crate::slot::{KeySlot, Spread};
+use kvorum_command::{Row, Target, WireError};
+use kvorum_group::Group;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::{KeySlot, Spread};
+
+use crate::client::KeyMix;
+use crate::state::Shared;
 
 /// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
 #[inline]
 pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Target, WireError> {
-    let refusal = match (command::key_slot_of(row, args), command::check_reach(row, args)) {
+    let refusal = match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
         (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
         // Every row that reads or writes names a key; `resolve` has counted the words.
         (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
@@ -22,15 +23,15 @@ pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<
     } else if !shared.has_single_group() {
         return Err(shared.advise(refusal));
     }
-    let key_slots = command::key_slots_of(row, args)?;
+    let key_slots = kvorum_command::key_slots_of(row, args)?;
     // A redirect names the slot of the first key, which is the one that the client routed by.
-    let key_slot = command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
+    let key_slot = kvorum_command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
     Ok(Target { row, key_slot, is_joint: true })
 }
 
 #[cold]
 fn two_keys_apart(row: &Row, args: &Args<'_>) -> KeyMix {
-    let (mut mix, mut keys) = (KeyMix::default(), command::keys_of(row, args));
+    let (mut mix, mut keys) = (KeyMix::default(), kvorum_command::keys_of(row, args));
     while let Some(key) = keys.next().filter(|_| !mix.is_apart()) {
         mix.add(key);
     }
@@ -62,7 +63,7 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Share
         Some(WireError::DiskFull)
     } else if is_write(target.row) && lacks_replicas(group, shared) {
         Some(WireError::TooFewReplicas)
-    } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {
+    } else if is_write(target.row) && group.lacks_memory(|| kvorum_command::needed_bytes(target.row, args)) {
         Some(WireError::OutOfMemory)
     } else {
         None

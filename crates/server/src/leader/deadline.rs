@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_control::replication::Route;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::GroupId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::GroupId;
-use crate::command::WireError;
-use crate::replication::Route;
-use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use crate::state::Shared;
 
 /// How often a parked request looks whether its group is at long work.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,20 +9,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use kvorum_group::{CallTicket, Finding, TICKET_LEVEL};
+use kvorum_protocol::Protocol;
+use kvorum_raft::{Channel, ChannelLoad, ChannelSender};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId};
 
-use crate::cluster::{GroupId, NodeId};
-use crate::group::{CallTicket, Finding, TICKET_LEVEL};
-use crate::planted::{self, Bug};
-use crate::protocol::Protocol;
-use crate::raft::{Channel, ChannelLoad, ChannelSender};
-use crate::server::client::Session;
-use crate::server::leader::inquiry::{inquire, is_exact};
-use crate::server::leader::line::{Line, Received};
-use crate::server::leader::messages::{
-    ANNOUNCE_LEVEL, Call, CallHead, CallWriter, Response, Terms, Written, seal_extended,
-};
-use crate::server::leader::route::Subject;
-use crate::server::state::{Client, IssuedTicket, Shared};
+use crate::client::Session;
+use crate::leader::inquiry::{inquire, is_exact};
+use crate::leader::line::{Line, Received};
+use crate::leader::messages::{ANNOUNCE_LEVEL, Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
+use crate::leader::route::Subject;
+use crate::state::{Client, IssuedTicket, Shared};
 
 /// A leader that has handed over responds within this time, which saves the inquiry.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(50);

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_raft::Channel;
 
-use crate::raft::Channel;
-use crate::server::leader::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
-use crate::server::state::{Account, Buffer, Client};
+use crate::leader::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
+use crate::state::{Account, Buffer, Client};
 
 /// All methods are cancel-safe. A leader that falls silent loses its link, which ends every wait here.
 #[derive(Debug)]

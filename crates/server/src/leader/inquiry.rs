@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kvorum_control::replication::Route;
+use kvorum_group::{CallTicket, Finding, OUTCOME_WAIT_MAX};
+use kvorum_topology::NodeId;
 
-use crate::cluster::NodeId;
-use crate::group::{CallTicket, Finding, OUTCOME_WAIT_MAX};
-use crate::replication::Route;
-use crate::server::leader::deadline::{Deadline, route_group_after_long_work};
-use crate::server::leader::line::Line;
-use crate::server::leader::messages::Call;
-use crate::server::leader::retry::Retry;
-use crate::server::leader::route::Subject;
-use crate::server::state::{Client, Shared};
+use crate::leader::deadline::{Deadline, route_group_after_long_work};
+use crate::leader::line::Line;
+use crate::leader::messages::Call;
+use crate::leader::retry::Retry;
+use crate::leader::route::Subject;
+use crate::state::{Client, Shared};
 
 /// How long the other replicas get to apply as far as their leader, and to answer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(1);

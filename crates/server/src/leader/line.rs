@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_group::Floor;
+use kvorum_raft::Channel;
+use kvorum_topology::NodeId;
 
-use crate::cluster::NodeId;
-use crate::group::Floor;
-use crate::raft::Channel;
-use crate::server::client::Session;
-use crate::server::leader::incoming::Incoming;
-use crate::server::leader::messages::{Call, Opening, Response, seal, unseal, unseal_extended};
-use crate::server::state::{Client, FeedMark, Shared};
+use crate::client::Session;
+use crate::leader::incoming::Incoming;
+use crate::leader::messages::{Call, Opening, Response, seal, unseal, unseal_extended};
+use crate::state::{Client, FeedMark, Shared};
 
 /// Dropping it ends the remote session, so a late response can never be taken for the response to a later call.
 #[derive(Debug)]

@@ -17,13 +17,13 @@
 use std::net::SocketAddr;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_group::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
+use kvorum_protocol::{ArgRange, Args, Requests};
+use kvorum_topology::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::GroupId;
-use crate::group::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
-use crate::protocol::{ArgRange, Args, Requests};
-use crate::server::client::SessionTracking;
+use crate::client::SessionTracking;
 
 /// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
 pub const LONG_LEVEL: u16 = 3;
@@ -273,8 +273,9 @@ pub fn unseal_extended<T: DeserializeOwned, E: DeserializeOwned>(mut message: By
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     #[test]
     fn commands_arrive_as_they_were_sent_and_a_cut_message_is_refused() {

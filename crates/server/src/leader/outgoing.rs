@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_protocol::{Cursor, Replies};
+use kvorum_raft::Channel;
 
-use crate::protocol::{Cursor, Replies};
-use crate::raft::Channel;
-use crate::server::client::Session;
-use crate::server::leader::messages::{Call, CallHead, PIECE_BYTES_MAX, Pull, unseal};
-use crate::server::state::{Account, Activity};
+use crate::client::Session;
+use crate::leader::messages::{Call, CallHead, PIECE_BYTES_MAX, Pull, unseal};
+use crate::state::{Account, Activity};
 
 /// Large values stay shared with the keyspace until their piece is sent.
 #[derive(Debug, Default)]
@@ -84,7 +84,7 @@ impl Outgoing {
     /// planned restart cuts no reply short. If the origin has gone instead, the first byte is refused.
     async fn flush(mut self, channel: &Channel, account: &Account) -> Option<()> {
         (channel.sender().send(self.next_piece(1)) && account.try_admit(self.bytes)).then_some(())?;
-        let rest = crate::raft::blocking(move || self.next_piece(usize::MAX)).await.ok()?;
+        let rest = kvorum_raft::blocking(move || self.next_piece(usize::MAX)).await.ok()?;
         channel.sender().send(rest).then_some(())
     }
 

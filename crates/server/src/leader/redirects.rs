@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::command::{Flag, Row};
-use crate::server::client::Session;
-use crate::server::leader::route::Detour;
-use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use kvorum_command::{Flag, Row};
+use kvorum_protocol::slot::KeySlot;
+
+use crate::client::Session;
+use crate::leader::route::Detour;
+use crate::state::Shared;
 
 impl Session {
     /// Whether this node's followers answer the connection's reads.

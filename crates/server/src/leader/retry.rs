@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_protocol::slot::KeySlot;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::command::WireError;
-use crate::server::leader::deadline::Deadline;
-use crate::server::leader::route::{Detour, Leader, Subject, find_leader};
-use crate::server::state::Shared;
-use crate::slot::KeySlot;
+use crate::leader::deadline::Deadline;
+use crate::leader::route::{Detour, Leader, Subject, find_leader};
+use crate::state::Shared;
 
 pub struct Retry<'a> {
     shared: &'a Shared,

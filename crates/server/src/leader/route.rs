@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::command::WireError;
-use crate::group::Group;
-use crate::planted::{self, Bug};
-use crate::replication::{Replication, Route};
-use crate::server::leader::deadline::Deadline;
-use crate::server::state::{Client, Shared};
-use crate::server::stats::LatencyEvent;
-use crate::slot::KeySlot;
+use kvorum_command::WireError;
+use kvorum_control::replication::{Replication, Route};
+use kvorum_group::Group;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, NodeId};
+
+use crate::leader::deadline::Deadline;
+use crate::state::{Client, Shared};
+use crate::stats::LatencyEvent;
 
 #[derive(Debug)]
 pub enum Leader {

@@ -17,21 +17,21 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
+use kvorum_command::WireError;
+use kvorum_command::acl::DEFAULT_USER;
+use kvorum_protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
+use kvorum_runtime::task::{self, Place};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::acl::DEFAULT_USER;
-use crate::command::WireError;
-use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::batch::RequestBatch;
-use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
-use crate::server::net::input::Input;
-use crate::server::net::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
-use crate::server::net::{handshake, size_limits};
-use crate::server::pipeline::Pipeline;
-use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, RequestGrant, Shared, Signal};
-use crate::server::stats::Verdict;
-use crate::task::{self, Place};
+use crate::batch::RequestBatch;
+use crate::client::{Accepted, Flow, Output, ReplyMode, Session};
+use crate::net::input::Input;
+use crate::net::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
+use crate::net::{handshake, size_limits};
+use crate::pipeline::Pipeline;
+use crate::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, RequestGrant, Shared, Signal};
+use crate::stats::Verdict;
 
 /// Requests of one pipeline; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;

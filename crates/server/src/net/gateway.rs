@@ -9,14 +9,14 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_runtime::task::Spawn;
 use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::server::client::Accepted;
-use crate::server::net::connection;
-use crate::server::state::Shared;
-use crate::task::Spawn;
+use crate::client::Accepted;
+use crate::net::connection;
+use crate::state::Shared;
 
 /// Dropping it ends the connection.
 pub struct GatewayConnection {

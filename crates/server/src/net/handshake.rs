@@ -5,14 +5,14 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use kvorum_config::tls::{Tls, TlsSocket};
+use kvorum_runtime::metrics::NodeMetrics;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::metrics::NodeMetrics;
-use crate::server::client::{Accepted, Stream};
-use crate::server::state::Client;
-use crate::tls::{Tls, TlsSocket};
+use crate::client::{Accepted, Stream};
+use crate::state::Client;
 
 /// Refused clients that are being told why over TLS. Further ones are closed without a reason.
 pub const REFUSAL_COUNT_MAX: usize = 16;

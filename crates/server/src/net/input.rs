@@ -12,8 +12,8 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-use crate::server::client::ReadHalf;
-use crate::server::state::{Account, Activity, Buffer, Shared};
+use crate::client::ReadHalf;
+use crate::state::{Account, Activity, Buffer, Shared};
 
 /// The most that is read ahead, unless the client's own limits are lower.
 const AHEAD_BYTES_MAX: usize = 512 << 20;

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_config::TCP_BACKLOG;
+use kvorum_config::tls;
+use kvorum_control::bootstrap::{EarlyClient, OpenPort};
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_runtime::platform::{self, SocketFile};
+use kvorum_runtime::task::Spawn;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::bootstrap::{EarlyClient, OpenPort};
-use crate::clock::until_tick;
-use crate::command::WireError;
-use crate::config::TCP_BACKLOG;
-use crate::metrics::NodeMetrics;
-use crate::platform::{self, SocketFile};
-use crate::server::client::Accepted;
-use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
-use crate::server::net::{connection, handshake};
-use crate::server::state::{Eviction, Shared, Signal};
-use crate::task::Spawn;
-use crate::tls;
+use crate::client::Accepted;
+use crate::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
+use crate::net::{connection, handshake};
+use crate::state::{Eviction, Shared, Signal};
 
 /// Pause after accept failed, usually for want of file descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -53,7 +53,8 @@ impl Listener {
     }
 
     /// Like [`Self::bind`], but goes on with the port and the clients that the node had while it formed its cluster.
-    pub(crate) fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
         let config = &shared.config;
         let sockets = match port.listeners.is_empty() {
@@ -290,7 +291,7 @@ pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
 }
 
 enum Admission {
-    Client(Arc<crate::server::state::Client>),
+    Client(Arc<crate::state::Client>),
     /// Protected mode lets in none but other nodes.
     PerhapsNode(OwnedSemaphorePermit),
     /// The text to send before closing.

@@ -10,7 +10,7 @@ mod handshake;
 mod input;
 mod listener;
 mod read_buffer;
-#[cfg(test)]
+#[cfg(debug_assertions)]
 mod simulated;
 mod size_limits;
 
@@ -18,5 +18,5 @@ pub use gateway::{GatewayConnection, GatewayError, GatewayPeer};
 pub(super) use handshake::{REFUSAL_COUNT_MAX, refuse};
 pub(super) use listener::{ACCEPT_PAUSE, tune};
 pub use listener::{Listener, serve_again};
-#[cfg(test)]
+#[cfg(debug_assertions)]
 pub use simulated::SimulatedConnection;

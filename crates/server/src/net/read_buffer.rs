@@ -5,8 +5,8 @@ use std::io;
 use bytes::{BufMut, BytesMut};
 use tokio::io::AsyncReadExt;
 
-use crate::server::net::input::Input;
-use crate::server::state::{Account, LARGE_BYTES_MIN, Need};
+use crate::net::input::Input;
+use crate::state::{Account, LARGE_BYTES_MIN, Need};
 
 /// Bytes read at a time; more once a client has filled this.
 pub(super) const READ_BYTES_MIN: usize = 16 << 10;

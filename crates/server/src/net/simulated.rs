@@ -5,12 +5,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_protocol::{ReadLimits, RequestReader, Requests};
 
-use crate::protocol::{ReadLimits, RequestReader, Requests};
-use crate::server::batch::RequestBatch;
-use crate::server::client::{Flow, Output, Session};
-use crate::server::pipeline::Pipeline;
-use crate::server::state::Shared;
+use crate::batch::RequestBatch;
+use crate::client::{Flow, Output, Session};
+use crate::pipeline::Pipeline;
+use crate::state::Shared;
 
 pub struct SimulatedConnection {
     shared: Arc<Shared>,

@@ -3,11 +3,12 @@
 //! `server/dispatch.rs` checks the same limits on complete requests, which covers keys whose position depends
 //! on later words. The limits that need no knowledge of commands are in `protocol/limits.rs`.
 
-use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use crate::command::{self, Flag, NodeCommand, Row, Run, WireError};
-use crate::protocol::{Args, AwaitedWord};
-use crate::server::client::Session;
-use crate::server::state::{Need, Shared, Use};
+use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use kvorum_command::{Flag, NodeCommand, Row, Run, WireError};
+use kvorum_protocol::{Args, AwaitedWord};
+
+use crate::client::Session;
+use crate::state::{Need, Shared, Use};
 
 /// No command has more options behind its value, so a request with more words to come repeats its first ones.
 const OPTION_COUNT_MAX: usize = 8;
@@ -43,7 +44,8 @@ pub(super) fn need_of(
 
 /// The error for a request that is certain to be too large, whatever follows.
 pub fn check_announced(word: &AwaitedWord<'_>) -> Result<(), WireError> {
-    let is_key = |row| command::key_positions(row, word.word_count).any(|position| position == word.before.len());
+    let is_key =
+        |row| kvorum_command::key_positions(row, word.word_count).any(|position| position == word.before.len());
     if word.total_length > ARGUMENT_BYTES_MAX {
         Err(WireError::CommandTooLarge)
     } else if word.length > KEY_BYTES_MAX && row_of(&word.before).is_some_and(is_key) {
@@ -55,6 +57,6 @@ pub fn check_announced(word: &AwaitedWord<'_>) -> Result<(), WireError> {
 
 /// The command or subcommand that the first words of a request name.
 pub fn row_of(words: &Args<'_>) -> Option<&'static Row> {
-    let row = command::table::lookup(words.get(0)?)?;
-    if row.is_container() { command::table::subcommand(row, words.get(1)?) } else { Some(row) }
+    let row = kvorum_command::table::lookup(words.get(0)?)?;
+    if row.is_container() { kvorum_command::table::subcommand(row, words.get(1)?) } else { Some(row) }
 }

@@ -3,25 +3,24 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_command::WireError;
+use kvorum_group::{Group, NoLeader};
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::SlotSet;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::command::WireError;
-use crate::group::{Group, NoLeader};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Args;
-use crate::raft;
-use crate::server::client::{Session, offload_if_long};
-use crate::server::leader::{Attempt, refusal_of_flush};
-use crate::server::per_group::keyed::{Failure, run_command, submit_write};
-use crate::server::per_group::labels::find_series;
-use crate::server::per_group::progress::progress_of;
-use crate::server::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
-use crate::server::per_group::reads::{draw_key, read_leading, read_led};
-use crate::server::per_group::search::search_group;
-use crate::server::per_group::slices::read_slots;
-use crate::server::state::Shared;
-use crate::slot::SlotSet;
+use crate::client::{Session, offload_if_long};
+use crate::leader::{Attempt, refusal_of_flush};
+use crate::per_group::keyed::{Failure, run_command, submit_write};
+use crate::per_group::labels::find_series;
+use crate::per_group::progress::progress_of;
+use crate::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
+use crate::per_group::reads::{draw_key, read_leading, read_led};
+use crate::per_group::search::search_group;
+use crate::per_group::slices::read_slots;
+use crate::state::Shared;
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
 pub async fn answer_for_group(
@@ -67,7 +66,7 @@ pub async fn answer_for_group(
         {
             let asked = (slots, room_bytes, task.level());
             let found = Box::pin(find_series(shared, session, group, asked, &args.behind(1))).await;
-            raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
+            kvorum_raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {
@@ -136,5 +135,5 @@ async fn flush(
 async fn digest(group: Arc<Group>) -> Result<u64, NoLeader> {
     read_leading(&group, |_| ()).await?;
     // The work is dropped only when the node stops.
-    raft::blocking(move || group.keyspace().digest()).await.map_err(|_| NoLeader)
+    kvorum_raft::blocking(move || group.keyspace().digest()).await.map_err(|_| NoLeader)
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_group::CallOutcome;
+use kvorum_protocol::Args;
+use kvorum_topology::GroupId;
 
-use crate::cluster::GroupId;
-use crate::group::CallOutcome;
-use crate::protocol::Args;
-use crate::server::client::Session;
-use crate::server::leader::{
+use crate::client::Session;
+use crate::leader::{
     Attempt, Call, CallWriter, Deadline, Detour, Exchange, Leader, Purpose, Response, Subject, find_leader,
 };
-use crate::server::per_group::answer::answer_for_group;
-use crate::server::per_group::question::{Covered, check_reply, encode_answer};
-use crate::server::state::Shared;
+use crate::per_group::answer::answer_for_group;
+use crate::per_group::question::{Covered, check_reply, encode_answer};
+use crate::state::Shared;
 
 /// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `deadline`.
 pub async fn ask_leader(

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::future::join_all;
+use kvorum_protocol::OwnedArgs;
+use kvorum_topology::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::protocol::OwnedArgs;
-use crate::server::client::Session;
-use crate::server::leader::{Attempt, Deadline, Purpose};
-use crate::server::per_group::ask_leader::ask_leader;
-use crate::server::per_group::question::{Question, decode_answer};
-use crate::server::state::Shared;
+use crate::client::Session;
+use crate::leader::{Attempt, Deadline, Purpose};
+use crate::per_group::ask_leader::ask_leader;
+use crate::per_group::question::{Question, decode_answer};
+use crate::state::Shared;
 
 /// Questions that are asked one after another. A channel carries one call at a time, so the groups that another
 /// node leads share a lane. Every other group has its own.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::WireError;
 use tokio::time::Instant;
 
-use crate::command::WireError;
-use crate::server::client::Session;
-use crate::server::per_group::asking::ask_once;
-use crate::server::per_group::progress::{Durability, Progress};
-use crate::server::per_group::question::Question;
-use crate::server::state::Shared;
+use crate::client::Session;
+use crate::per_group::asking::ask_once;
+use crate::per_group::progress::{Durability, Progress};
+use crate::per_group::question::Question;
+use crate::state::Shared;
 
 const APPLIED_POLL: Duration = Duration::from_millis(2);
 /// A digest visits every key.

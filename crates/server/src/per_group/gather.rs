@@ -7,19 +7,19 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_command::{Row, WireError};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::GroupId;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::command::{Row, WireError};
-use crate::protocol::{Args, OwnedArgs};
-use crate::server::client::{Session, offload_if_long};
-use crate::server::leader::{Attempt, Detour, Retry, Subject, find_leader};
-use crate::server::per_group::asking::ask_each;
-use crate::server::per_group::keyed::Merge;
-use crate::server::per_group::question::{Covered, decode_answer};
-use crate::server::state::{Shared, Use};
-use crate::slot::SlotSet;
+use crate::client::{Session, offload_if_long};
+use crate::leader::{Attempt, Detour, Retry, Subject, find_leader};
+use crate::per_group::asking::ask_each;
+use crate::per_group::keyed::Merge;
+use crate::per_group::question::{Covered, decode_answer};
+use crate::state::{Shared, Use};
 
 /// Why a write has not covered all its slots.
 #[derive(Debug)]

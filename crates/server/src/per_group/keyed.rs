@@ -6,19 +6,19 @@
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::op::OpWriter;
+use kvorum_command::{Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
+use kvorum_group::{Chunk, ChunkOutcome, Group, NoLeader};
+use kvorum_keyspace::{Marking, Time};
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::command::op::OpWriter;
-use crate::command::{self, Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
-use crate::group::{Chunk, ChunkOutcome, Group, NoLeader};
-use crate::keyspace::{Marking, Time};
-use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
-use crate::server::client::{Session, compute_reply, fetch_ahead};
-use crate::server::leader::refusal_at;
-use crate::server::per_group::question::{Covered, check_reply, owned_among};
-use crate::server::per_group::reads::{ReadAllError, read_leading};
-use crate::server::state::{Shared, Use};
-use crate::slot::{KeySlot, SlotSet};
+use crate::client::{Session, compute_reply, fetch_ahead};
+use crate::leader::refusal_at;
+use crate::per_group::question::{Covered, check_reply, owned_among};
+use crate::per_group::reads::{ReadAllError, read_leading};
+use crate::state::{Shared, Use};
 
 /// How the replies of a command's parts are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,10 +117,10 @@ pub(super) async fn run_command(
     wanted: &SlotSet,
     args: &Args<'_>,
 ) -> Result<Covered<Bytes>, Failure> {
-    let row = command::table::resolve(args)?;
+    let row = kvorum_command::table::resolve(args)?;
     let slots = owned_among(wanted, group);
     let (merge, part) = (Merge::of(row).ok_or(WireError::Misunderstood)?, &mut None);
-    let args = if command::keys_of(row, args).all(|key| slots.contains_key(key)) {
+    let args = if kvorum_command::keys_of(row, args).all(|key| slots.contains_key(key)) {
         *args
     } else {
         Merge::admit_parts(row, args, shared).await?;
@@ -130,7 +130,7 @@ pub(super) async fn run_command(
         // The group owns none of the keys any more.
         return Err(Failure::NotDone);
     }
-    let key_slots = command::key_slots_of(row, &args)?;
+    let key_slots = kvorum_command::key_slots_of(row, &args)?;
     let key_slot = *key_slots.first().ok_or(Failure::NotDone)?;
     // The rule against joint ops in a cluster of several groups does not hold for a part.
     if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, shared) {
@@ -215,8 +215,8 @@ async fn read(
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
         // deletion.
         (Some(ReadOutcome::Due), _) => {
-            for key in command::keys_of(target.row, args) {
-                let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);
+            for key in kvorum_command::keys_of(target.row, args) {
+                let body = |writer: &mut OpWriter<'_>| kvorum_command::plan_expire_due([key], writer);
                 chunk.push_silent(OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
             }
         }

@@ -4,23 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::{Argv, FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError};
+use kvorum_group::Group;
+use kvorum_keyspace::{Time, ValueType};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::task;
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Boottime;
-use crate::command::{
-    self, Argv, FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError,
-};
-use crate::group::Group;
-use crate::keyspace::{Time, ValueType};
-use crate::protocol::{Args, OwnedArgs};
-use crate::raft;
-use crate::server::client::Session;
-use crate::server::per_group::keyed::Failure;
-use crate::server::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
-use crate::server::per_group::reads::read_leading;
-use crate::server::state::Shared;
-use crate::slot::SlotSet;
-use crate::task;
+use crate::client::Session;
+use crate::per_group::keyed::Failure;
+use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
+use crate::per_group::reads::read_leading;
+use crate::state::Shared;
 
 /// How long a query may run in one group. It holds up no write meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -53,7 +50,7 @@ pub(super) async fn find_series(
     (wanted, room_bytes, level): (SlotSet, usize, u16),
     args: &Args<'_>,
 ) -> Result<Covered<Labelled>, Failure> {
-    let row = command::table::resolve(args)?;
+    let row = kvorum_command::table::resolve(args)?;
     let Run::Node(NodeCommand::Labels(which)) = row.run else {
         return Err(WireError::Misunderstood.into());
     };
@@ -73,7 +70,7 @@ pub(super) async fn find_series(
         part.filter(|_| !is_loading()).ok_or(WireError::Loading)?
     };
     let LabelPart { slots, series, groups, needs_stamp, needed_bytes, .. } =
-        raft::blocking(find).await.map_err(|_| Failure::NotDone)??;
+        kvorum_raft::blocking(find).await.map_err(|_| Failure::NotDone)??;
     if let Some(bytes) = needed_bytes {
         task::drop_elsewhere((series, groups));
         return Ok(Covered { slots: wanted, value: Labelled::NeedsRoom(bytes) });

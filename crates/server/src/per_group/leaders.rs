@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::command::{self, Row};
-use crate::protocol::Args;
-use crate::server::client::Session;
-use crate::server::leader::target_of;
-use crate::server::per_group::asking::ask_once;
-use crate::server::per_group::question::Question;
-use crate::server::state::{Relay, Shared};
+use kvorum_command::Row;
+use kvorum_protocol::Args;
+use kvorum_topology::{GroupId, NodeId};
+
+use crate::client::Session;
+use crate::leader::target_of;
+use crate::per_group::asking::ask_once;
+use crate::per_group::question::Question;
+use crate::state::{Relay, Shared};
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -40,7 +41,7 @@ pub async fn is_full_elsewhere(
     }
     let Ok(target) = target_of(row, args, shared) else { return false };
     let (group, bytes) =
-        (replication.replicas.topology().group_of(target.key_slot.slot()), || command::needed_bytes(row, args));
+        (replication.replicas.topology().group_of(target.key_slot.slot()), || kvorum_command::needed_bytes(row, args));
     let seems_full =
         replication.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
     seems_full && ask_once(shared, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)

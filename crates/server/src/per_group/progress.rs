@@ -1,10 +1,9 @@
 //! How many replicas of a group hold its log up to an index: the figures behind WAIT and WAITAOF.
 
+use kvorum_group::{Group, NoLeader};
+use kvorum_raft::MembershipStatus;
+use kvorum_topology::ReplicaId;
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::ReplicaId;
-use crate::group::{Group, NoLeader};
-use crate::raft::MembershipStatus;
 
 /// When a replica counts as holding an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,8 +50,9 @@ fn progress_in(status: &MembershipStatus, leader: ReplicaId, index: u64) -> Prog
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::NodeId;
+
     use super::*;
-    use crate::cluster::NodeId;
 
     #[test]
     fn only_other_members_whose_log_reaches_the_write_count() {

@@ -8,17 +8,17 @@
 //! § An error reply means that the question has changed nothing.
 
 use bytes::{Bytes, BytesMut};
+use kvorum_command::WireError;
+use kvorum_group::Group;
+use kvorum_keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_topology::{CONFIG_LEVEL, SEARCH_LEVEL};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{CONFIG_LEVEL, SEARCH_LEVEL};
-use crate::command::WireError;
-use crate::group::Group;
-use crate::keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
-use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::server::per_group::progress::Durability;
-use crate::server::per_group::slices::KeyFilter;
-use crate::slot::SlotSet;
+use crate::per_group::progress::Durability;
+use crate::per_group::slices::KeyFilter;
 
 /// From this feature level on, leaders reduce their rows and series before they send them.
 pub(super) const PARTIAL_RESULTS_LEVEL: u16 = 5;

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::command::WireError;
-use crate::group::{Group, NoLeader};
-use crate::keyspace::Time;
+use kvorum_command::WireError;
+use kvorum_group::{Group, NoLeader};
+use kvorum_keyspace::Time;
 
 /// The pause between two looks at a move's outcome, which takes a few milliseconds.
 const SETTLED_POLL: Duration = Duration::from_millis(2);

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::{IndexError, WireError};
+use kvorum_group::{Fields, Group, IndexFailure, IndexFigures, IndexId, Purse};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::POLL_INTERVAL;
+use kvorum_runtime::task;
+use kvorum_search::{
+    Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Index, IndexStats, Request, SearchError,
+};
+use kvorum_topology::{GroupId, SEARCH_LEVEL};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clock::Boottime;
-use crate::cluster::{GroupId, SEARCH_LEVEL};
-use crate::command::{IndexError, WireError};
-use crate::group::{Fields, Group, IndexFailure, IndexFigures, IndexId, Purse};
-use crate::ledger::POLL_INTERVAL;
-use crate::search::{
-    Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Index, IndexStats, Request, SearchError,
-};
-use crate::server::client::Session;
-use crate::server::per_group::keyed::Failure;
-use crate::server::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
-use crate::server::state::{ROOM_WAIT_MAX, Shared};
-use crate::slot::SlotSet;
-use crate::task;
+use crate::client::Session;
+use crate::per_group::keyed::Failure;
+use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
+use crate::state::{ROOM_WAIT_MAX, Shared};
 
 /// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up its index's
 /// updates, and in the end the writes of that index's keys.

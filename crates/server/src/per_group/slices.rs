@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::{GLOB_STEPS_MAX, WireError, glob_matches};
+use kvorum_group::Group;
+use kvorum_keyspace::{Keyspace, ScanCursor};
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Timestamp;
-use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches};
-use crate::group::Group;
-use crate::keyspace::{Keyspace, ScanCursor};
-use crate::server::per_group::question::{Covered, owned_among};
-use crate::server::per_group::reads::{ReadAllError, read_led};
-use crate::slot::{KeySlot, SlotSet};
+use crate::per_group::question::{Covered, owned_among};
+use crate::per_group::reads::{ReadAllError, read_led};
 
 /// The number of keys that are visited before other tasks get a turn.
 pub const SLICE_KEYS: usize = 1_000;

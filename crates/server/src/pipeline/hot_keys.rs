@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::command::{Row, Run};
-use crate::server::client::Queued;
-use crate::server::evaluate::{Answer, Piece, Request};
-use crate::server::pipeline::request_pipeline::Pipeline;
-use crate::server::stats::Ran;
+use kvorum_command::{Row, Run};
+
+use crate::client::Queued;
+use crate::evaluate::{Answer, Piece, Request};
+use crate::pipeline::request_pipeline::Pipeline;
+use crate::stats::Ran;
 
 /// A transaction is counted up to the command that passes this many words, so that a long one cannot stall the worker.
 const TRANSACTION_WORDS_MAX: usize = 16 << 10;

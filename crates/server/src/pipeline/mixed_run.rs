@@ -15,23 +15,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_command::acl::Permissions;
+use kvorum_command::{NodeCommand, Row, Run, Target, WireError};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Reply};
+use kvorum_raft::CHUNK_BYTES_MAX;
+use kvorum_runtime::clock::Boottime;
 
-use crate::acl::Permissions;
-use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, Run, Target, WireError};
-use crate::protocol::{OwnedArgs, Reply};
-use crate::raft::CHUNK_BYTES_MAX;
-use crate::server::batch::STEP_COUNT_MAX;
-use crate::server::client::{Flow, Queued, ReplyMode, append_long, offload_if_long};
-use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
-use crate::server::evaluate::{Answer, Piece, Request, Work};
-use crate::server::leader::MIXED_LEVEL;
-use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
-use crate::server::pipeline::request_pipeline::Pipeline;
-use crate::server::pipeline::round::Rounds;
-use crate::server::stats::Verdict;
-use crate::slot::KeySlot;
+use crate::batch::STEP_COUNT_MAX;
+use crate::client::{Flow, Queued, ReplyMode, append_long, offload_if_long};
+use crate::commands::{self, CommandContext};
+use crate::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
+use crate::evaluate::{Answer, Piece, Request, Work};
+use crate::leader::MIXED_LEVEL;
+use crate::per_group::{await_earlier_messages, is_full_elsewhere};
+use crate::pipeline::request_pipeline::Pipeline;
+use crate::pipeline::round::Rounds;
+use crate::stats::Verdict;
 
 /// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
 const QUEUED_COUNT_MAX: usize = 256;

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_command::Run;
+use kvorum_group::{Group, Staleness};
+use kvorum_protocol::Args;
+use kvorum_runtime::clock::Boottime;
 
-use crate::clock::Boottime;
-use crate::command::Run;
-use crate::group::{Group, Staleness};
-use crate::protocol::Args;
-use crate::server::batch::{STEP_COUNT_MAX, Task};
-use crate::server::client::ReplyMode;
-use crate::server::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
-use crate::server::pipeline::request_pipeline::{Pipeline, Stop};
-use crate::server::state::Paused;
+use crate::batch::{STEP_COUNT_MAX, Task};
+use crate::client::ReplyMode;
+use crate::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
+use crate::pipeline::request_pipeline::{Pipeline, Stop};
+use crate::state::Paused;
 
 impl Pipeline<'_, '_> {
     /// A read behind a forwarded request travels with it, which saves a round trip.

@@ -11,22 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, Target, WireError};
-use crate::protocol::{Args, Reply, Requests};
-use crate::server::backup;
-use crate::server::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
-use crate::server::blocking::BlockingCommand;
-use crate::server::client::{
-    Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of,
-};
-use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::{Dispatch, Spare};
-use crate::server::leader::{Deadline, Detour, Subject, find_leader};
-use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
-use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
-use crate::slot::KeySlot;
-use crate::task;
+use kvorum_command::{NodeCommand, Row, Target, WireError};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Reply, Requests};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::task;
+
+use crate::backup;
+use crate::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
+use crate::blocking::BlockingCommand;
+use crate::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of};
+use crate::commands::{self, CommandContext};
+use crate::dispatch::{Dispatch, Spare};
+use crate::leader::{Deadline, Detour, Subject, find_leader};
+use crate::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
+use crate::stats::{LatencyEvent, SlowCommand, Verdict};
 
 #[derive(Debug)]
 pub struct Pipeline<'a, 'o> {
@@ -526,7 +525,7 @@ impl Pipeline<'_, '_> {
                 WireError::ClusterDown.reply(&mut self.output.reply);
                 self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
                 let args = self.requests.get(request, self.bytes);
-                if let Ok(row) = crate::command::table::resolve(&args) {
+                if let Ok(row) = kvorum_command::table::resolve(&args) {
                     self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
                 }
                 self.mute(mark);

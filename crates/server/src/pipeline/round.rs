@@ -13,22 +13,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use kvorum_command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_topology::GroupId;
 use smallvec::{SmallVec, smallvec};
 
-use crate::cluster::GroupId;
-use crate::command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
-use crate::protocol::Reply;
-use crate::server::batch::{CALLS_PER_NODE_MAX, compute};
-use crate::server::client::{Queued, Session};
-use crate::server::dispatch::is_splittable;
-use crate::server::evaluate::{
-    Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose,
-};
-use crate::server::leader::{Attempt, Leader, Retry, Subject, leader_now};
-use crate::server::per_group::{await_earlier_messages, has_earlier_messages};
-use crate::server::pipeline::mixed_run::{Open, State, Waiting};
-use crate::server::state::Shared;
-use crate::slot::{KeySlot, Spread};
+use crate::batch::{CALLS_PER_NODE_MAX, compute};
+use crate::client::{Queued, Session};
+use crate::dispatch::is_splittable;
+use crate::evaluate::{Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose};
+use crate::leader::{Attempt, Leader, Retry, Subject, leader_now};
+use crate::per_group::{await_earlier_messages, has_earlier_messages};
+use crate::pipeline::mixed_run::{Open, State, Waiting};
+use crate::state::Shared;
 
 /// A round takes no request from behind so many bytes of answers that wait for their turn.
 const HELD_BYTES_MAX: usize = 1 << 20;

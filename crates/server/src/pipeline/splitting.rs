@@ -5,17 +5,18 @@
 
 use std::time::Duration;
 
+use kvorum_command::{Row, TransactionError};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::task;
+
 use super::mixed_run::{Open, State};
 use super::round::Rounds;
 use super::transaction_parts::Division;
-use crate::clock::Boottime;
-use crate::command::{Row, TransactionError};
-use crate::server::client::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
-use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::{Answer, answer_with};
-use crate::server::pipeline::request_pipeline::Pipeline;
-use crate::server::state::Use;
-use crate::task;
+use crate::client::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
+use crate::commands::{self, CommandContext};
+use crate::evaluate::{Answer, answer_with};
+use crate::pipeline::request_pipeline::Pipeline;
+use crate::state::Use;
 
 /// The parts of a transaction, their calls or ops, and the buffers that those have outgrown.
 const PART_COPIES: usize = 3;

@@ -4,17 +4,18 @@
 
 use std::time::Duration;
 
-use crate::clock::Boottime;
-use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
-use crate::protocol::{Args, Reply};
-use crate::replication::Route;
-use crate::server::client::{KeyMix, Queued, Transaction};
-use crate::server::commands::{check_queued_search, is_search};
-use crate::server::dispatch::is_splittable;
-use crate::server::evaluate::{Request, Work};
-use crate::server::leader::{moved, refusal_at, target_of};
-use crate::server::pipeline::request_pipeline::Pipeline;
-use crate::slot::{KeySlot, Spread};
+use kvorum_command::{Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
+use kvorum_control::replication::Route;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Boottime;
+
+use crate::client::{KeyMix, Queued, Transaction};
+use crate::commands::{check_queued_search, is_search};
+use crate::dispatch::is_splittable;
+use crate::evaluate::{Request, Work};
+use crate::leader::{moved, refusal_at, target_of};
+use crate::pipeline::request_pipeline::Pipeline;
 
 impl Pipeline<'_, '_> {
     /// Answers the request at once, or returns the transaction or script that it starts. `refusal` is what
@@ -141,7 +142,7 @@ impl Pipeline<'_, '_> {
                 Route::Moved(_) | Route::Park => (),
             },
             Err(error) if Spread::is_on() && is_splittable(row, &error) => {
-                let mix = KeyMix::of(command::keys_of(row, args));
+                let mix = KeyMix::of(kvorum_command::keys_of(row, args));
                 if mix.has_home() {
                     return Err(mix.error());
                 }
@@ -152,7 +153,7 @@ impl Pipeline<'_, '_> {
         }
         let transaction = self.session.transaction.as_mut().expect("the caller has checked");
         if Spread::is_on() && first_key_slot(row, args).is_some() {
-            command::keys_of(row, args).for_each(|key| transaction.mix.add(key));
+            kvorum_command::keys_of(row, args).for_each(|key| transaction.mix.add(key));
         } else if Spread::is_on() && matches!(row.run, Run::Node(NodeCommand::Eval(_))) {
             transaction.mix.add(KeyMix::NO_KEY);
         }
@@ -160,12 +161,12 @@ impl Pipeline<'_, '_> {
     }
 
     fn script_request(&self, row: &'static Row, args: &Args<'_>) -> Result<Request, WireError> {
-        let key_slot = match command::key_slot_of(row, args) {
+        let key_slot = match kvorum_command::key_slot_of(row, args) {
             Ok(key_slot) => key_slot,
             Err(_) => Some(target_of(row, args, self.shared)?.key_slot),
         };
         let bytes = Queued::bytes_of(args);
-        if bytes > command::op::ARGUMENT_BYTES_MAX {
+        if bytes > kvorum_command::op::ARGUMENT_BYTES_MAX {
             return Err(WireError::CommandTooLarge);
         }
         Ok(Request { row, work: Work::Script(Queued::new(row, args)), key_slot, bytes })
@@ -175,5 +176,5 @@ impl Pipeline<'_, '_> {
 /// The slot by which a queued command routes its transaction.
 fn first_key_slot(row: &Row, args: &Args<'_>) -> Option<KeySlot> {
     let has_keys = !matches!(row.run, Run::Node(command) if !matches!(command, NodeCommand::Eval(_)));
-    command::keys_of(row, args).next().filter(|_| has_keys).map(KeySlot::of_key)
+    kvorum_command::keys_of(row, args).next().filter(|_| has_keys).map(KeySlot::of_key)
 }

@@ -10,17 +10,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
+use kvorum_command::WireError;
+use kvorum_command::acl::Permissions;
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_protocol::{OwnedArgs, Protocol, Reply, parse_integer, value_length};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::Topology;
 
 use super::mixed_run::{Open, State, Waiting};
-use crate::acl::Permissions;
-use crate::cluster::Topology;
-use crate::collections::SortedMap;
-use crate::command::{self, WireError};
-use crate::protocol::{OwnedArgs, Protocol, Reply, parse_integer, value_length};
-use crate::server::client::{Queued, QueuedList};
-use crate::server::evaluate::{Answer, Piece, Request, Work};
-use crate::server::per_group::Merge;
-use crate::slot::{KeySlot, SlotSet};
+use crate::client::{Queued, QueuedList};
+use crate::evaluate::{Answer, Piece, Request, Work};
+use crate::per_group::Merge;
 
 /// What a step takes here and as a queued command, beside its words.
 const STEP_BYTES: usize = 192;
@@ -68,7 +68,7 @@ impl Division {
                 key_slot: KeySlot::of_key(key),
                 reply: BytesMut::new(),
             };
-            match (merge_of(queued), command::keys_of(row, &args).next().unwrap_or_default()) {
+            match (merge_of(queued), kvorum_command::keys_of(row, &args).next().unwrap_or_default()) {
                 (None, key) => steps.push(step(0, key)),
                 // § No key of a malformed command is written.
                 (Some(merge), key) if let Err(error) = check(queued, merge) => {
@@ -76,7 +76,9 @@ impl Division {
                     error.reply(&mut reply);
                     steps.push(Step { reply: reply.take(), ..step(0, key) });
                 }
-                (Some(_), _) => steps.extend(command::key_positions(row, args.len()).map(|at| step(at, &args[at]))),
+                (Some(_), _) => {
+                    steps.extend(kvorum_command::key_positions(row, args.len()).map(|at| step(at, &args[at])))
+                }
             }
         }
         let open_count = steps.iter().filter(|step| step.reply.is_empty()).count();
@@ -171,14 +173,14 @@ impl Division {
 
 /// `None` unless the command has to be divided.
 fn merge_of(Queued { row, args }: &Queued) -> Option<Merge> {
-    Merge::of(row).filter(|_| command::key_slot_of(row, &args.args()) == Err(WireError::CrossSlot))
+    Merge::of(row).filter(|_| kvorum_command::key_slot_of(row, &args.args()) == Err(WireError::CrossSlot))
 }
 
 fn check(Queued { row, args }: &Queued, merge: Merge) -> Result<(), WireError> {
     if !(args.args().len() - 1).is_multiple_of(merge.words_per_key()) {
         return Err(WireError::WrongArity(row.name));
     }
-    command::key_slots_of(row, &args.args()).map(drop)
+    kvorum_command::key_slots_of(row, &args.args()).map(drop)
 }
 
 /// Appends one command's reply.

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::SubscriptionKind;
+use kvorum_group::Observation;
+use kvorum_keyspace::{Change, Event};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, LeaderHint, NodeId};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, LeaderHint, NodeId};
-use crate::collections::SortedMap;
-use crate::command::SubscriptionKind;
-use crate::group::Observation;
-use crate::keyspace::{Change, Event};
-use crate::server::pubsub::messages::Burst;
-use crate::server::state::{
+use crate::pubsub::messages::Burst;
+use crate::state::{
     CountCursor, FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind,
     Relay, Shared,
 };

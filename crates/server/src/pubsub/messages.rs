@@ -7,11 +7,12 @@
 //! ```
 //! From feature level 3 on, that may follow the byte 128 and an id of 20 bytes (`server/state/seen_messages.rs`).
 
-use crate::command::{ChannelKind, PubsubError};
-use crate::raft::PUBLISHED_BYTES_MAX;
-use crate::server::pubsub::shards::ReplicaNodes;
-use crate::server::state::{MessageId, NAME_BYTES_MAX, Shared};
-use crate::slot::KeySlot;
+use kvorum_command::{ChannelKind, PubsubError};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::PUBLISHED_BYTES_MAX;
+
+use crate::pubsub::shards::ReplicaNodes;
+use crate::state::{MessageId, NAME_BYTES_MAX, Shared};
 
 /// The largest message.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;

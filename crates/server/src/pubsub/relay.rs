@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use kvorum_raft::Records;
+use kvorum_runtime::clock::until_tick;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::clock::until_tick;
-use crate::raft::Records;
-use crate::server::pubsub::feeds::Feeds;
-use crate::server::pubsub::messages::{Burst, decode, split_id};
-use crate::server::state::{FeedRecord, RecordKind, Relay, Shared};
+use crate::pubsub::feeds::Feeds;
+use crate::pubsub::messages::{Burst, decode, split_id};
+use crate::state::{FeedRecord, RecordKind, Relay, Shared};
 
 /// After so many bytes of records, the peer links, which share the thread, go next.
 const BURST_BYTES: usize = 16 << 10;

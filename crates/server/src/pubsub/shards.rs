@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::clock::until_tick;
-use crate::cluster::{GroupId, NodeId, Topology};
-use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
-use crate::protocol::Args;
-use crate::replication::Route;
-use crate::server::leader::moved;
-use crate::server::state::{Client, Shared};
-use crate::slot::KeySlot;
+use kvorum_command::{NodeCommand, PubsubCommand, Row, WireError};
+use kvorum_control::replication::Route;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::until_tick;
+use kvorum_topology::{GroupId, NodeId, Topology};
+
+use crate::leader::moved;
+use crate::state::{Client, Shared};
 
 /// Subscriptions are also checked this often, for one that was made just as its slot left.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ pub fn route_shard_command(
     if !shared.config.cluster_enabled {
         return ShardRoute::Here;
     }
-    let key_slot = match command::key_slot_of(row, args) {
+    let key_slot = match kvorum_command::key_slot_of(row, args) {
         Ok(Some(key_slot)) => key_slot,
         Ok(None) => return ShardRoute::Here,
         Err(WireError::CrossSlot) if shared.has_single_group() => KeySlot::of_key(&args[1]),

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kvorum_raft::Channel;
+use kvorum_runtime::task::Spawn;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::raft::Channel;
-use crate::server::remote::session;
-use crate::server::state::Shared;
-use crate::task::Spawn;
+use crate::remote::session;
+use crate::state::Shared;
 
 /// How long each step of an orderly end may take. A peer that is paused never confirms anything.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(1);

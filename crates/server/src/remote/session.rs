@@ -7,33 +7,31 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_command::acl::Permissions;
+use kvorum_command::{Flag, WireError, table};
+use kvorum_control::replication::Route;
+use kvorum_group::{BlockingRequest, CallTicket, Group};
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
+use kvorum_raft::{CHANNEL_BYTES_MAX, Channel};
+use kvorum_runtime::task::{self, Place};
+use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use crate::acl::Permissions;
-use crate::cluster::{GroupId, NodeId};
-use crate::command::{Flag, WireError, table};
-use crate::group::{BlockingRequest, CallTicket, Group};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
-use crate::raft::{CHANNEL_BYTES_MAX, Channel};
-use crate::replication::Route;
-use crate::server::backup::serve_part;
-use crate::server::batch::{BatchReplies, Pass, RequestBatch};
-use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
-use crate::server::client::{Session, offload_if_long};
-use crate::server::commands;
-use crate::server::evaluate::{
-    Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose,
-};
-use crate::server::leader::{
+use crate::backup::serve_part;
+use crate::batch::{BatchReplies, Pass, RequestBatch};
+use crate::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
+use crate::client::{Session, offload_if_long};
+use crate::commands;
+use crate::evaluate::{Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose};
+use crate::leader::{
     ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms,
     WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal,
     seal_extended, target_of, unseal, unseal_extended,
 };
-use crate::server::per_group::answer_for_group;
-use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
-use crate::slot::KeySlot;
-use crate::task::{self, Place};
+use crate::per_group::answer_for_group;
+use crate::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
 
 /// The unannounced calls of all origins may take this part of the working room.
 const UNANNOUNCED_PART: u64 = 16;

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
+use kvorum_command::SentinelError;
+use kvorum_config::tls::Stream;
+use kvorum_protocol::{ProtocolError, ReadLimits, Reply, RequestReader, Requests};
+use kvorum_runtime::metrics::NodeMetrics;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::command::SentinelError;
-use crate::metrics::NodeMetrics;
-use crate::protocol::{ProtocolError, ReadLimits, Reply, RequestReader, Requests};
-use crate::server::client::Flow;
-use crate::server::sentinel::session::Session;
-use crate::server::sentinel::view::View;
-use crate::server::state::Shared;
-use crate::tls::Stream;
+use crate::client::Flow;
+use crate::sentinel::session::Session;
+use crate::sentinel::view::View;
+use crate::state::Shared;
 
 /// Enough for a HELLO with the longest password.
 const REQUEST_BYTES_MAX: usize = 20 << 10;

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::NodeId;
 
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
-use crate::server::commands::{Question, ask_within};
-use crate::server::state::Shared;
+use crate::commands::{Question, ask_within};
+use crate::state::Shared;
 
 /// The view is not updated during this wait. A peer that answers too late is asked again.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);

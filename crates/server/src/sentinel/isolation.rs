@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::NodeId;
-use crate::collections::CollectTree;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::NodeId;
 
 /// What this node knows about one data group.
 pub struct GroupNodes {

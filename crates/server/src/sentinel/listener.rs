@@ -5,21 +5,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::select_all;
+use kvorum_command::SentinelError;
+use kvorum_config::TCP_BACKLOG;
+use kvorum_runtime::metrics::NodeMetrics;
+use kvorum_runtime::platform;
+use kvorum_runtime::task::Spawn;
 use socket2::SockRef;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::command::SentinelError;
-use crate::config::TCP_BACKLOG;
-use crate::metrics::NodeMetrics;
-use crate::platform;
-use crate::server::commands::PROTECTED_MODE_TEXT;
-use crate::server::net::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
-use crate::server::sentinel::{connection, monitor};
-use crate::server::state::Shared;
-use crate::task::Spawn;
+use crate::commands::PROTECTED_MODE_TEXT;
+use crate::net::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
+use crate::sentinel::{connection, monitor};
+use crate::state::Shared;
 
 pub struct SentinelListener {
     /// Empty if the port is off.

@@ -28,4 +28,4 @@ mod subscriptions;
 mod table;
 mod view;
 
-pub(crate) use listener::SentinelListener;
+pub use listener::SentinelListener;

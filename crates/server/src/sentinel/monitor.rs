@@ -8,18 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::HostPort;
+use kvorum_control::replication::Replication;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{Address, NodeId};
-use crate::collections::CollectTree;
-use crate::config::HostPort;
-use crate::replication::Replication;
-use crate::server::sentinel::directory::Directory;
-use crate::server::sentinel::isolation::{GroupNodes, is_cut_off};
-use crate::server::sentinel::view::{Instance, View};
-use crate::server::state::{Shared, Signal};
+use crate::sentinel::directory::Directory;
+use crate::sentinel::isolation::{GroupNodes, is_cut_off};
+use crate::sentinel::view::{Instance, View};
+use crate::state::{Shared, Signal};
 
 /// A peer's silence causes no event, so it has to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

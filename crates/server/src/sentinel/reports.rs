@@ -1,11 +1,12 @@
 //! SENTINEL, INFO and ROLE, which are answered from the view without any waiting.
 
-use crate::clock::Boottime;
-use crate::command::{SentinelError, WireError};
-use crate::protocol::{Args, Reply};
-use crate::server::commands::REDIS_VERSION;
-use crate::server::sentinel::view::{Instance, View};
-use crate::server::state::Shared;
+use kvorum_command::{SentinelError, WireError};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Boottime;
+
+use crate::commands::REDIS_VERSION;
+use crate::sentinel::view::{Instance, View};
+use crate::state::Shared;
 
 const HELP: &[&str] = &[
     "SENTINEL has these subcommands:",

@@ -1,15 +1,16 @@
 //! One Sentinel client's state, and the commands that change it. The port has one user, `default`.
 
-use crate::acl::DEFAULT_USER;
-use crate::command::{PubsubError, WireError};
-use crate::protocol::{Args, Protocol, Reply};
-use crate::server::client::Flow;
-use crate::server::commands::{Hello, REDIS_VERSION, is_client_text};
-use crate::server::sentinel::reports;
-use crate::server::sentinel::subscriptions::Subscriptions;
-use crate::server::sentinel::table::{self, Verb};
-use crate::server::sentinel::view::View;
-use crate::server::state::Shared;
+use kvorum_command::acl::DEFAULT_USER;
+use kvorum_command::{PubsubError, WireError};
+use kvorum_protocol::{Args, Protocol, Reply};
+
+use crate::client::Flow;
+use crate::commands::{Hello, REDIS_VERSION, is_client_text};
+use crate::sentinel::reports;
+use crate::sentinel::subscriptions::Subscriptions;
+use crate::sentinel::table::{self, Verb};
+use crate::sentinel::view::View;
+use crate::state::Shared;
 
 pub struct Session<'a> {
     id: i64,

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::collections::CollectTree;
-use crate::command::{GLOB_STEPS_MAX, PubsubError, WireError, glob_matches};
-use crate::metrics::NodeMetrics;
-use crate::protocol::{Args, Reply};
-use crate::server::sentinel::view::Event;
+use kvorum_command::{GLOB_STEPS_MAX, PubsubError, WireError, glob_matches};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::metrics::NodeMetrics;
+
+use crate::sentinel::view::Event;
 
 /// Channels and patterns together. This leaves room for a client that names every event of Redis's Sentinel.
 const SUBSCRIPTION_COUNT_MAX: usize = 64;

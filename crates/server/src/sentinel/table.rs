@@ -2,9 +2,10 @@
 //!
 //! § PUBLISH must never be among them: clients connect to whatever address a `+switch-master` message names.
 
-use crate::command::WireError;
-use crate::protocol::{Args, Reply};
-use crate::server::sentinel::subscriptions::Kind;
+use kvorum_command::WireError;
+use kvorum_protocol::{Args, Reply};
+
+use crate::sentinel::subscriptions::Kind;
 
 #[derive(Clone, Copy)]
 pub enum Verb {

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::{Address, NodeId};
+use kvorum_topology::{Address, NodeId};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {

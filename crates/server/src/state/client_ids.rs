@@ -10,8 +10,8 @@
 //! restarted node repeats no recent id unless it has averaged more than 8,000 connections a second. That value wraps
 //! every 199 days.
 
-use crate::clock::Timestamp;
-use crate::cluster::{ClientTag, NodeId, Topology};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{ClientTag, NodeId, Topology};
 
 const COUNTER_BITS: u32 = 37;
 const _: () = assert!(ClientTag::BITS + COUNTER_BITS == 53);
@@ -49,8 +49,9 @@ pub fn node_of(id: u64, own: NodeId, topology: &Topology) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{fixture_node, fixture_topology};
 
     #[test]
     fn an_id_names_its_node() {

@@ -10,16 +10,16 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Boottime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 pub use self::registry::{ClientFilter, Clients};
-use crate::clock::Boottime;
-use crate::protocol::Reply;
-use crate::server::state::budget::{Account, Buffer};
-use crate::server::state::mailbox::{Audience, Mailbox, Posted, Push};
-use crate::server::state::watched_keys::WatchedKeys;
+use crate::state::budget::{Account, Buffer};
+use crate::state::mailbox::{Audience, Mailbox, Posted, Push};
+use crate::state::watched_keys::WatchedKeys;
 
 /// Longest connection name, library name or version kept.
 pub const CLIENT_TEXT_BYTES_MAX: usize = 4096;

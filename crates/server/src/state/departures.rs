@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::cluster::{GroupId, NodeId};
 
 /// How long a departure holds up writes. The leader usually confirms it within one commit.
 const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -90,9 +89,9 @@ mod tests {
     use std::pin::pin;
 
     use futures_util::poll;
+    use kvorum_topology::fixture_node;
 
     use super::*;
-    use crate::cluster::fixture_node;
 
     #[tokio::test(start_paused = true)]
     async fn a_write_waits_for_the_earlier_departures_from_its_group_and_leader_but_not_for_ever() {

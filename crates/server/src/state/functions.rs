@@ -5,11 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_script::{Flags, FunctionInfo, Library, Program};
+use kvorum_topology::{LIBRARIES_BYTES_MAX, Libraries, StoredFunction, StoredLibrary};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-
-use crate::cluster::{LIBRARIES_BYTES_MAX, Libraries, StoredFunction, StoredLibrary};
-use crate::script::{Flags, FunctionInfo, Library, Program};
 
 /// Changes of the libraries that a node works on at a time. Each may hold megabytes, also at the meta leader.
 const CHANGES_MAX: usize = 8;

@@ -13,12 +13,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_config::{BufferLimit, ConfigTable};
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::clock::Boottime;
 use parking_lot::Mutex;
 
-use crate::clock::Boottime;
-use crate::config::{BufferLimit, ConfigTable};
-use crate::protocol::{Protocol, Reply};
-use crate::server::state::budget::Budget;
+use crate::state::budget::Budget;
 
 /// Pushes up to this size are copied into each mailbox, which is cheaper than counting references across threads.
 const COPIED_BYTES_MAX: usize = 1 << 10;

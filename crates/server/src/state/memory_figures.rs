@@ -1,7 +1,7 @@
 //! Where a node's memory is, by its ledger: the figures of INFO, MEMORY, the metrics and the status page.
 
-use crate::ledger::{Ledger, Part};
-use crate::metrics::NodeMetrics;
+use kvorum_runtime::ledger::{Ledger, Part};
+use kvorum_runtime::metrics::NodeMetrics;
 
 /// The limit, the capacity and the free memory are 0 on a node that knows no limit.
 #[derive(Debug, Clone, Copy, Default)]

@@ -7,11 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{GroupId, Hints, Move, MoveId, NodeId, Topology};
 use parking_lot::Mutex;
-
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, Hints, Move, MoveId, NodeId, Topology};
-use crate::slot::{KeySlot, Slot};
 
 /// As many as Valkey keeps unless told otherwise. Those that are over go first.
 const JOB_COUNT_MAX: usize = 1000;
@@ -177,8 +176,9 @@ impl Migrations {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MetaOp, MoveEnd, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MetaOp, MoveEnd, fixture_node, fixture_topology};
 
     const NOW: Timestamp = Timestamp(1_000_000);
     const LATER: Timestamp = Timestamp(1_000_000 + SEEN_WAIT_MS_MAX);

@@ -9,15 +9,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvorum_command::Flag;
+use kvorum_config::ConfigTable;
+use kvorum_protocol::Args;
 use parking_lot::RwLock;
 
-use crate::command::{self, Flag};
-use crate::config::ConfigTable;
-use crate::protocol::Args;
-use crate::server::state::clients::Client;
-use crate::server::state::feeds::RemoteListeners;
-use crate::server::state::mailbox::Push;
-use crate::server::stats::is_secret;
+use crate::state::clients::Client;
+use crate::state::feeds::RemoteListeners;
+use crate::state::mailbox::Push;
+use crate::stats::is_secret;
 
 /// A line shows about so many bytes of a command's arguments, and says how much is left out.
 const SHOWN_BYTES_MAX: usize = 1 << 20;
@@ -72,8 +72,8 @@ impl Monitors {
 
     /// Shows a command to all monitors, unless it is an administrative one: those can carry secrets.
     pub fn feed(&self, source: Source, database: u8, args: &Args<'_>) {
-        let is_shown = |row: &command::Row| !row.has(Flag::Admin) && !row.has(Flag::SkipMonitor);
-        if self.is_in_use() && command::table::resolve(args).is_ok_and(is_shown) {
+        let is_shown = |row: &kvorum_command::Row| !row.has(Flag::Admin) && !row.has(Flag::SkipMonitor);
+        if self.is_in_use() && kvorum_command::table::resolve(args).is_ok_and(is_shown) {
             self.show(source, database, args);
         }
     }
@@ -132,8 +132,9 @@ fn append_escaped(byte: u8, line: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn shown(words: &[&[u8]]) -> String {
         let mut line = Vec::new();

@@ -4,10 +4,10 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use kvorum_group::{Observation, Observer};
+use kvorum_keyspace::{Change, EventClass};
 
-use crate::group::{Observation, Observer};
-use crate::keyspace::{Change, EventClass};
-use crate::server::state::shared::Shared;
+use crate::state::shared::Shared;
 
 impl Shared {
     /// To be called once, before clients connect.

@@ -4,11 +4,10 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::metrics::NodeMetrics;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::clock::Boottime;
-use crate::metrics::NodeMetrics;
 
 #[derive(Debug)]
 pub struct Parking {

@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::clock::Boottime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::clock::Boottime;
 
 /// What a pause holds back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

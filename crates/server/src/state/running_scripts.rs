@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::clock::Boottime;
+use kvorum_script::Program;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::Boottime;
-use crate::protocol::{Args, OwnedArgs};
-use crate::script::Program;
 
 /// KILL spares younger scripts. It names no script, so it would otherwise hit any short one that happens to be running.
 const KILLABLE_AFTER: Duration = Duration::from_millis(100);

@@ -1,10 +1,9 @@
 //! The backups that this node is making, and how its last save ended. `server/backup/` does the work.
 
+use kvorum_command::BackupError;
+use kvorum_runtime::clock::{Boottime, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
-
-use crate::clock::{Boottime, Timestamp};
-use crate::command::BackupError;
 
 /// Backups that a node sends to clients at a time.
 const SYNCS_MAX: usize = 2;

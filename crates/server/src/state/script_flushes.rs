@@ -4,11 +4,10 @@
 //! exchange about scripts therefore carries the stamp of the latest flush, and a node that is behind flushes first.
 //! A wrong clock can only keep or drop cached scripts. A SHA-1 always names the same source.
 
+use kvorum_runtime::clock::Timestamp;
+use kvorum_script::Scripts;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
-use crate::script::Scripts;
 
 /// The wall clock at a flush in milliseconds, raised above every earlier stamp that its node knew.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,8 +56,9 @@ impl ScriptFlushes {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_script::Origin;
+
     use super::*;
-    use crate::script::Origin;
 
     #[test]
     fn only_a_flush_that_was_missed_since_the_start_empties_the_cache() {

@@ -7,12 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_runtime::ledger::{Grant, Ledger, POLL_INTERVAL, Part};
+use kvorum_search::SearchError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-use crate::command::WireError;
-use crate::ledger::{Grant, Ledger, POLL_INTERVAL, Part};
-use crate::search::SearchError;
 
 /// How long a query waits for free memory before it fails.
 pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -10,19 +10,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::IndexError;
+use kvorum_control::replication::Replication;
+use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_runtime::random;
+use kvorum_runtime::task;
+use kvorum_search::{Definition, Table};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::command::IndexError;
-use crate::ledger::{Grant, Ledger, Part};
-use crate::random;
-use crate::replication::Replication;
-use crate::search::{Definition, Table};
-use crate::server::state::budget::{Account, Budget, Buffer};
-use crate::server::state::search_rows::SearchRows;
-use crate::task;
+use crate::state::budget::{Account, Budget, Buffer};
+use crate::state::search_rows::SearchRows;
 
 /// Changes of definitions that one node proposes at a time. Their results must not crowd out each other's receipts.
 const CHANGING_MAX: usize = 2;
@@ -63,7 +63,7 @@ struct Idle {
 
 /// The indexes of all replicas on this node, and the queries that clients have sent to it.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
-pub(crate) struct SearchFigures {
+pub struct SearchFigures {
     pub indexes: usize,
     pub documents: u64,
     pub bytes: u64,

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_group::CallId;
 use parking_lot::Mutex;
-
-use crate::group::CallId;
 
 /// A node remembers at least this many ids, and at most twice as many.
 const REMEMBERED_COUNT: usize = 1 << 16;

@@ -6,42 +6,42 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use kvorum_command::acl::is_command;
+use kvorum_command::{CommandNames, WireError};
+use kvorum_config::tls::Tls;
+use kvorum_config::{Config, ConfigTable};
+use kvorum_control::replication::{Replication, sample_metrics};
+use kvorum_group::Group;
+use kvorum_protocol::slot::Spread;
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_script::{Program, Scripts};
+use kvorum_topology::{Address, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast, watch};
 
-use crate::acl::is_command;
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::{Address, NodeId};
-use crate::command::{CommandNames, WireError};
-use crate::config::{Config, ConfigTable};
-use crate::group::Group;
-use crate::replication::{Replication, sample_metrics};
-use crate::script::{Program, Scripts};
-use crate::server::state::budget::{Budget, LargeRequests};
-use crate::server::state::client_ids::{self, ClientIds};
-use crate::server::state::clients::Clients;
-use crate::server::state::departures::Departures;
-use crate::server::state::feeds::{Relay, RemoteListeners};
-use crate::server::state::functions::Functions;
-use crate::server::state::memory_figures::MemoryFigures;
-use crate::server::state::migrations::Migrations;
-use crate::server::state::monitors::Monitors;
-use crate::server::state::parking::Parking;
-use crate::server::state::pause::Pause;
-use crate::server::state::running_scripts::RunningScripts;
-use crate::server::state::saves::Saves;
-use crate::server::state::scan_marks::ScanMarks;
-use crate::server::state::script_flushes::ScriptFlushes;
-use crate::server::state::searches::{SearchFigures, Searches};
-use crate::server::state::seen_messages::SeenMessages;
-use crate::server::state::slot_intents::SlotIntents;
-use crate::server::state::subscriptions::Subscriptions;
-use crate::server::state::tickets::Tickets;
-use crate::server::state::tracker::Tracker;
-use crate::server::state::users::Users;
-use crate::server::stats::{AclLog, HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
-use crate::slot::Spread;
-use crate::tls::Tls;
+use crate::state::budget::{Budget, LargeRequests};
+use crate::state::client_ids::{self, ClientIds};
+use crate::state::clients::Clients;
+use crate::state::departures::Departures;
+use crate::state::feeds::{Relay, RemoteListeners};
+use crate::state::functions::Functions;
+use crate::state::memory_figures::MemoryFigures;
+use crate::state::migrations::Migrations;
+use crate::state::monitors::Monitors;
+use crate::state::parking::Parking;
+use crate::state::pause::Pause;
+use crate::state::running_scripts::RunningScripts;
+use crate::state::saves::Saves;
+use crate::state::scan_marks::ScanMarks;
+use crate::state::script_flushes::ScriptFlushes;
+use crate::state::searches::{SearchFigures, Searches};
+use crate::state::seen_messages::SeenMessages;
+use crate::state::slot_intents::SlotIntents;
+use crate::state::subscriptions::Subscriptions;
+use crate::state::tickets::Tickets;
+use crate::state::tracker::Tracker;
+use crate::state::users::Users;
+use crate::stats::{AclLog, HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
@@ -62,9 +62,11 @@ pub struct Shared {
     pub rewriting: Mutex<()>,
     pub clients: Clients,
     pub users: Users,
-    pub(crate) command_names: CommandNames,
+    #[doc(hidden)]
+    pub command_names: CommandNames,
     /// Redis's dump is being loaded; see `node/first_load.rs`.
-    pub(crate) is_loading: AtomicBool,
+    #[doc(hidden)]
+    pub is_loading: AtomicBool,
     pub acl_log: AclLog,
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
@@ -257,11 +259,13 @@ impl Shared {
         self.rates.sample(Boottime::now(), totals);
     }
 
-    pub(crate) fn search_figures(&self) -> SearchFigures {
+    #[doc(hidden)]
+    pub fn search_figures(&self) -> SearchFigures {
         self.searches.figures(&self.replication)
     }
 
-    pub(crate) fn memory_figures(&self) -> MemoryFigures {
+    #[doc(hidden)]
+    pub fn memory_figures(&self) -> MemoryFigures {
         MemoryFigures::of(self.replication.replicas.ledger())
     }
 
@@ -277,7 +281,7 @@ impl Shared {
         let (node, replication) = (&self.stats.node, &self.replication);
         let process = UsageFigures::read();
         node.cpu_seconds.set(process.cpu_user_seconds + process.cpu_system_seconds);
-        node.worker_stretch_seconds.set(crate::task::recent_stretch_time().as_secs_f64());
+        node.worker_stretch_seconds.set(kvorum_runtime::task::recent_stretch_time().as_secs_f64());
         node.memory_resident_bytes.set(process.resident_bytes as f64);
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
         node.topology_epoch.set(replication.replicas.topology().epoch().0 as f64);

@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::{GroupId, MoveId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::cluster::{GroupId, MoveId};
-use crate::slot::KeySlot;
 
 /// The tool asks for the keys at once. One that ended meanwhile must not hide them for long.
 const INTENT_TIME_MAX: Duration = Duration::from_secs(60);

@@ -2,13 +2,15 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::group::Sweep;
-use crate::metrics::SpillFigures;
-use crate::server::state::shared::Shared;
+use kvorum_group::Sweep;
+use kvorum_runtime::metrics::SpillFigures;
+
+use crate::state::shared::Shared;
 
 impl Shared {
     /// All 0 unless the node spills.
-    pub(crate) fn spill_figures(&self) -> SpillFigures {
+    #[doc(hidden)]
+    pub fn spill_figures(&self) -> SpillFigures {
         self.replication.replicas.sweep().map(figures_of).unwrap_or_default()
     }
 }

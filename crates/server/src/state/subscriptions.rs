@@ -11,18 +11,18 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
+use kvorum_config::ConfigTable;
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::PubsubMetrics;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use smallvec::SmallVec;
 
-use crate::collections::SortedMap;
-use crate::command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
-use crate::config::ConfigTable;
-use crate::metrics::PubsubMetrics;
-use crate::protocol::Reply;
-use crate::server::state::clients::Client;
-use crate::server::state::feeds::{Relay, RemoteListeners};
-use crate::server::state::mailbox::Push;
-use crate::slot::{KeySlot, Slot};
+use crate::state::clients::Client;
+use crate::state::feeds::{Relay, RemoteListeners};
+use crate::state::mailbox::Push;
 
 /// The longest channel name or pattern.
 pub const NAME_BYTES_MAX: usize = 64 << 10;

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{CallId, CallTicket, Floor};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::cluster::{GroupId, NodeId};
-use crate::collections::SortedMap;
-use crate::group::{CallId, CallTicket, Floor};
-use crate::random;
 
 /// An older floor is not used. It would be safe, but a replica that has been sent a snapshot since could prove nothing.
 pub const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
@@ -76,8 +75,9 @@ impl Drop for IssuedTicket {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::Ballot;
+
     use super::*;
-    use crate::cluster::Ballot;
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_needs_a_recent_floor_of_its_leader_and_a_free_cell() {

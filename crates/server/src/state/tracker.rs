@@ -13,20 +13,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use kvorum_config::ConfigTable;
+use kvorum_group::Observation;
+use kvorum_keyspace::{Change, Event};
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::task;
+use kvorum_topology::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::cluster::NodeId;
-use crate::collections::CollectTree;
-use crate::config::ConfigTable;
-use crate::group::Observation;
-use crate::keyspace::{Change, Event};
-use crate::ledger::Ledger;
-use crate::protocol::{Protocol, Reply};
-use crate::server::state::clients::Client;
-use crate::server::state::feeds::Relay;
-use crate::server::state::mailbox::Push;
-use crate::server::state::tracked_keys::TrackedKeys;
-use crate::task;
+use crate::state::clients::Client;
+use crate::state::feeds::Relay;
+use crate::state::mailbox::Push;
+use crate::state::tracked_keys::TrackedKeys;
 
 /// The most keys that are evicted one by one at a time. A table that is further beyond its limit is emptied.
 const EVICTIONS_MAX: usize = 10_000;

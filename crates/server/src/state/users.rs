@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use kvorum_command::acl::{DEFAULT_USER, Permissions, User};
+use kvorum_command::{Denial, SubscriptionKind};
+use kvorum_config::PubsubDefault;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{StoredUser, StoredUsers, UserEdits};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::acl::{DEFAULT_USER, Permissions, User};
-use crate::cluster::{StoredUser, StoredUsers, UserEdits};
-use crate::collections::CollectTree;
-use crate::command::{Denial, SubscriptionKind};
-use crate::config::PubsubDefault;
-use crate::server::state::clients::{Client, ClientFilter, Signal};
-use crate::server::state::shared::Shared;
-use crate::server::stats::DenialContext;
+use crate::state::clients::{Client, ClientFilter, Signal};
+use crate::state::shared::Shared;
+use crate::stats::DenialContext;
 
 /// By name. Always has the default user.
 type Accounts = BTreeMap<Vec<u8>, Arc<Account>>;
@@ -68,7 +68,7 @@ impl Users {
     }
 
     /// The version of the stored users that are in force. Unlike the generation, it means the same on all nodes.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
@@ -131,7 +131,8 @@ impl Shared {
     }
 
     /// Sets the edits that are in force on top of the stored users.
-    pub(crate) fn overlay_users(&self, unlogged: Option<UserEdits>) {
+    #[doc(hidden)]
+    pub fn overlay_users(&self, unlogged: Option<UserEdits>) {
         *self.users.sources.lock() = Sources { version: None, unlogged };
         self.update_users();
     }

@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 
+use kvorum_command::Denial;
+use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
-
-use crate::clock::Timestamp;
-use crate::command::Denial;
 
 /// A denial is added to an equal one among so many of the newest entries, if that was updated within a minute.
 const MERGE_COUNT_MAX: usize = 10;

@@ -6,10 +6,11 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::command::{self, DenialReason, Row};
-use crate::metrics::{CommandStats, ErrorStats, NodeMetrics, WriteStages};
-use crate::server::stats::history::History;
-use crate::server::stats::replica_reads::ReplicaReads;
+use kvorum_command::{DenialReason, Row};
+use kvorum_runtime::metrics::{CommandStats, ErrorStats, NodeMetrics, WriteStages};
+
+use crate::stats::history::History;
+use crate::stats::replica_reads::ReplicaReads;
 
 /// What became of one command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -63,7 +64,7 @@ fn address(row: &'static Row) -> usize {
 
 impl Default for Stats {
     fn default() -> Self {
-        let rows: Vec<&'static Row> = command::table::rows_and_subcommands().collect();
+        let rows: Vec<&'static Row> = kvorum_command::table::rows_and_subcommands().collect();
         // Addresses of our own statics: nobody can flood this table, so the seeds may be fixed.
         let mut numbers = HashMap::with_hasher(ahash::RandomState::with_seeds(1, 2, 3, 4));
         numbers.extend(rows.iter().zip(0..).map(|(row, number)| (address(row), number)));
@@ -204,7 +205,7 @@ mod tests {
     #[test]
     fn rejected_commands_are_no_calls_and_errors_go_by_their_code() {
         let stats = Stats::default();
-        let get = command::table::lookup(b"get").expect("exists");
+        let get = kvorum_command::table::lookup(b"get").expect("exists");
         stats.count(get, Verdict::Done, Duration::from_micros(3));
         stats.count(get, Verdict::Failed, Duration::from_micros(1));
         stats.count(get, Verdict::Rejected, Duration::ZERO);

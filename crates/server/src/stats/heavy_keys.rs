@@ -12,10 +12,9 @@ use std::collections::HashMap;
 use std::ops::AddAssign;
 
 use bytes::Bytes;
+use kvorum_command::acl::{DatabaseSet, Permissions};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::acl::{DatabaseSet, Permissions};
 
 const KEY_COUNT_MAX: usize = 1024;
 /// Of a longer name only the beginning is kept.
@@ -30,7 +29,7 @@ pub(crate) enum Metric {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Load {
+pub struct Load {
     pub requests: u64,
     pub cpu_ns: u64,
     /// Of requests and replies.
@@ -43,7 +42,7 @@ pub(crate) struct Load {
 /// the first NAME_BYTES_MAX bytes | number of further bytes, u64 | XXH3 of those bytes, u64
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct KeyName(Bytes);
+pub struct KeyName(Bytes);
 
 #[derive(Debug, Clone)]
 pub(super) struct HeavyKeys {
@@ -105,7 +104,7 @@ impl KeyName {
     }
 
     /// § The rest of a cut name is not known, so the user must be allowed every key with its beginning.
-    pub fn is_readable(&self, permissions: &Permissions, databases: DatabaseSet) -> bool {
+    pub(crate) fn is_readable(&self, permissions: &Permissions, databases: DatabaseSet) -> bool {
         if self.cut_bytes() == 0 {
             permissions.reads_key(databases, self.start())
         } else {
@@ -160,8 +159,9 @@ fn stored_name(key: &[u8]) -> Cow<'_, [u8]> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::Dice;
+
     use super::*;
-    use crate::keyspace::Dice;
 
     fn bytes(net_bytes: u64) -> Load {
         Load { requests: 1, cpu_ns: 0, net_bytes }

@@ -6,19 +6,19 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kvorum_command::Row;
+use kvorum_command::acl::{DatabaseSet, Permissions};
+use kvorum_keyspace::Dice;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::random;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::acl::{DatabaseSet, Permissions};
-use crate::clock::{Boottime, Timestamp};
-use crate::command::{self, Row};
-use crate::keyspace::Dice;
-use crate::protocol::Args;
-use crate::random;
-use crate::server::stats::heavy_keys::{HeavyKeys, KeyName, Load, Metric};
-use crate::server::stats::process::UsageFigures;
-use crate::slot::KeySlot;
+use crate::stats::heavy_keys::{HeavyKeys, KeyName, Load, Metric};
+use crate::stats::process::UsageFigures;
 
 /// Workers count in separate stripes, so that they seldom wait for each other.
 const STRIPE_COUNT: usize = 8;
@@ -265,7 +265,7 @@ impl Tracking {
 impl Stripe {
     /// As in Redis, a command's keys share its time and bytes equally.
     fn note(&mut self, &Ran { row, args, load }: &Ran<'_>, plan: &Plan) {
-        let mut keys = command::keys_of(row, &args).take(KEYS_PER_COMMAND_MAX).peekable();
+        let mut keys = kvorum_command::keys_of(row, &args).take(KEYS_PER_COMMAND_MAX).peekable();
         let Some(first) = keys.peek() else { return };
         self.sums.all += load;
         if !plan.key_slots.is_empty() && plan.key_slots.binary_search(&KeySlot::of_key(first).get()).is_err() {

@@ -3,12 +3,11 @@
 
 use std::collections::VecDeque;
 
+use kvorum_command::{Flag, Row};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::WriteStage;
 use parking_lot::Mutex;
-
-use crate::clock::Timestamp;
-use crate::collections::SortedMap;
-use crate::command::{Flag, Row};
-use crate::metrics::WriteStage;
 
 /// Samples kept per event; Redis's number.
 const SAMPLE_COUNT_MAX: usize = 160;
@@ -115,8 +114,9 @@ impl Latency {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::table;
+
     use super::*;
-    use crate::command::table;
 
     #[test]
     fn spikes_within_a_second_are_one_sample_with_the_worst_value() {

@@ -17,7 +17,8 @@ mod slowlog;
 
 pub use acl_log::{AclLog, DenialContext};
 pub use counters::{Stats, Verdict};
-pub(crate) use heavy_keys::{KeyName, Load, Metric};
+pub use heavy_keys::KeyName;
+pub(crate) use heavy_keys::{Load, Metric};
 pub use history::{Durations, TrafficSample};
 pub(crate) use hot_keys::{HotKeys, Owner, Plan, Ran, Report, Sums};
 pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};

@@ -3,7 +3,7 @@
 //!
 //! Reads a few hundred bytes that the kernel generates on demand; no disk is touched.
 
-use crate::platform::proc_text as text;
+use kvorum_runtime::platform::proc_text as text;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct UsageFigures {

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use kvorum_runtime::clock::Boottime;
 use parking_lot::Mutex;
-
-use crate::clock::Boottime;
 
 /// Counters that only grow.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -6,10 +6,9 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use kvorum_protocol::Args;
+use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
-
-use crate::clock::Timestamp;
-use crate::protocol::Args;
 
 /// Arguments kept per command, and bytes kept per argument; Redis's numbers.
 const ARG_COUNT_MAX: usize = 32;
@@ -145,8 +144,9 @@ fn cut_word(word: &[u8]) -> Box<[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn push(log: &SlowLog, words: &[&[u8]], count_max: usize) {
         let words = OwnedArgs::from_words(words);

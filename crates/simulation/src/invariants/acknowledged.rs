@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::keyspace::Lookup;
-use crate::simulation::history::History;
-use crate::simulation::invariants::Seen;
-use crate::slot::KeySlot;
+use kvorum_keyspace::Lookup;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::history::History;
+use crate::invariants::Seen;
 
 /// By key.
 #[derive(Default)]

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::group::Group;
-use crate::replication::Replication;
-use crate::simulation::invariants::equal_replicas::EqualReplicas;
-use crate::simulation::invariants::installs::Installs;
-use crate::simulation::invariants::leases::Leases;
-use crate::simulation::invariants::one_leader::OneLeader;
-use crate::simulation::invariants::prefixes::Prefixes;
-use crate::simulation::invariants::time::Time;
-use crate::simulation::invariants::topologies::Topologies;
+use kvorum_control::replication::Replication;
+use kvorum_group::Group;
+
+use crate::invariants::equal_replicas::EqualReplicas;
+use crate::invariants::installs::Installs;
+use crate::invariants::leases::Leases;
+use crate::invariants::one_leader::OneLeader;
+use crate::invariants::prefixes::Prefixes;
+use crate::invariants::time::Time;
+use crate::invariants::topologies::Topologies;
 
 /// One node as the invariants see it; its clocks are set while it is looked at.
 pub struct Seen {

@@ -1,9 +1,10 @@
 //! Checks that a group never has fewer voters than configured, whatever moves, joins or leaves, and that the topology
 //! knows every voter.
 
-use crate::cluster::{ReplicaId, Topology};
-use crate::config::Storage;
-use crate::simulation::invariants::Seen;
+use kvorum_config::Storage;
+use kvorum_topology::{ReplicaId, Topology};
+
+use crate::invariants::Seen;
 
 /// `newest`: of all that are seen.
 pub fn look(seen: &Seen, replicas: usize, newest: &Topology) -> Result<(), String> {

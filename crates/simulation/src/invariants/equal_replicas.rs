@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::group::Group;
-use crate::simulation::invariants::Seen;
-use crate::slot::KeySlot;
+use kvorum_group::Group;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, ReplicaId};
+
+use crate::invariants::Seen;
 
 /// The replicas that loaded their state from a snapshot. Each is compared with another replica as soon as both are at
 /// the same entry.

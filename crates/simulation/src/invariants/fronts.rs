@@ -1,7 +1,7 @@
 //! Checks that each leader sends entries first to just enough followers for a quorum, and lets the others wait. A
 //! leader that did not would only be slower, so no other check would notice.
 
-use crate::simulation::invariants::Seen;
+use crate::invariants::Seen;
 
 /// When all is at rest.
 pub fn fronts_are_formed(seen: &Seen) -> Result<(), String> {

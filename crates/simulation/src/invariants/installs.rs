@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::group::{Group, Witnessed};
+use kvorum_group::{Group, Witnessed};
+use kvorum_topology::{GroupId, ReplicaId};
 
 #[derive(Default)]
 pub struct Installs {

@@ -1,8 +1,8 @@
 //! At any moment at most one node may answer a group's reads from its own state.
 
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::group::Group;
+use kvorum_group::Group;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::GroupId;
 
 #[derive(Default)]
 pub struct Leases(SortedMap<GroupId, usize>);

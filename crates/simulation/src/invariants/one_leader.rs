@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::GroupId;
-use crate::group::{Group, Witnessed};
+use kvorum_group::{Group, Witnessed};
+use kvorum_topology::GroupId;
 
 type Leadership = (u64, u64);
 

@@ -1,10 +1,11 @@
 //! Checks that a slot has one owner at any time, whichever nodes, logs or snapshots the groups have their state from,
 //! and that the final owner is the group that the topology names.
 
-use crate::cluster::GroupId;
-use crate::group::Held;
-use crate::simulation::invariants::Seen;
-use crate::slot::{SLOT_COUNT, Slot};
+use kvorum_group::Held;
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_topology::GroupId;
+
+use crate::invariants::Seen;
 
 /// Of all nodes at one moment: a bit for each slot.
 #[derive(Default)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::GroupId;
-use crate::group::{Group, Witnessed};
-use crate::raft::LogId;
+use kvorum_group::{Group, Witnessed};
+use kvorum_raft::LogId;
+use kvorum_topology::GroupId;
 
 #[derive(Default)]
 pub struct Prefixes {

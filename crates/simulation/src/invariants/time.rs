@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::group::{Group, Witnessed};
+use kvorum_group::{Group, Witnessed};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::GroupId;
 
 #[derive(Default)]
 pub struct Time {

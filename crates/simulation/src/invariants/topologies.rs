@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{Epoch, Topology};
-use crate::simulation::invariants::Seen;
+use kvorum_topology::{Epoch, Topology};
+
+use crate::invariants::Seen;
 
 #[derive(Default)]
 pub struct Topologies {

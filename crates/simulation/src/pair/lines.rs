@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kvorum_control::standby::{Dial, Line, LinkError};
+use kvorum_topology::{Address, Login};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
 
-use crate::cluster::{Address, Login};
-use crate::simulation::network::node_of;
-use crate::simulation::world::World;
-use crate::standby::{Dial, Line, LinkError};
+use crate::network::node_of;
+use crate::world::World;
 
 const ONE_WAY_MS: u64 = 20;
 const SILENCE_MS_MAX: u64 = 10_000;

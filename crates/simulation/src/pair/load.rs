@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::simulation::client::take;
-use crate::simulation::kept_connection::{KeptConnection, Replies};
-use crate::simulation::world::World;
+use crate::client::take;
+use crate::kept_connection::{KeptConnection, Replies};
+use crate::world::World;
 
 /// Of each kind of key.
 pub const KEY_COUNT: usize = 6;

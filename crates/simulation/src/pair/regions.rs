@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_control::standby::Site;
+use kvorum_topology::{GroupCount, LinkState, Login, PairStatus, Pairing};
 use parking_lot::Mutex;
 
 use super::load::{KEY_COUNT, Load};
-use crate::cluster::{GroupCount, LinkState, Login, PairStatus, Pairing};
-use crate::simulation::client::take;
-use crate::simulation::invariants::Seen;
-use crate::simulation::scenario::Scenario;
-use crate::simulation::world::World;
-use crate::standby::Site;
+use crate::client::take;
+use crate::invariants::Seen;
+use crate::scenario::Scenario;
+use crate::world::World;
 
 const WAIT_MS_MAX: u64 = 60_000;
 const TRIES_MAX: usize = 150;

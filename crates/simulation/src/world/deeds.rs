@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_server::SimulatedConnection;
+use kvorum_topology::{Address, GroupId, Probe};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster::{Address, GroupId, Probe};
-use crate::server::SimulatedConnection;
-use crate::simulation::client::{put, take};
-use crate::simulation::forming::Round;
-use crate::simulation::invariants::Seen;
-use crate::simulation::node::Machine;
-use crate::simulation::world::{HEAL_MS_MAX, Later, SETTLING_MS, World};
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use crate::client::{put, take};
+use crate::forming::Round;
+use crate::invariants::Seen;
+use crate::node::Machine;
+use crate::world::{HEAL_MS_MAX, Later, SETTLING_MS, World};
 
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::cluster::Topology;
-use crate::simulation::invariants::{Owners, Seen, compare, copies, fronts_are_formed, owned_as_named};
-use crate::simulation::world::{HEAL_MS_MAX, World};
+use kvorum_topology::Topology;
+
+use crate::invariants::{Owners, Seen, compare, copies, fronts_are_formed, owned_as_named};
+use crate::world::{HEAL_MS_MAX, World};
 
 /// Between two looks at what takes longer to look at.
 const SLOW_LOOK_MS: u64 = 5;

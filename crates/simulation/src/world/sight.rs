@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::{GroupId, MetaRole, MoveId, ReplicaId};
-use crate::config::Storage;
-use crate::group::{Group, Held};
-use crate::replication::Route;
-use crate::simulation::invariants::Seen;
-use crate::simulation::world::{SETTLING_MS, World};
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_config::Storage;
+use kvorum_control::replication::Route;
+use kvorum_group::{Group, Held};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_topology::{GroupId, MetaRole, MoveId, ReplicaId};
+
+use crate::invariants::Seen;
+use crate::world::{SETTLING_MS, World};
 impl World {
     /// Members, also those that are down.
     pub fn members(&self) -> Vec<usize> {

@@ -6,10 +6,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::config::{Config, ConfigError, Secret};
-use crate::files::{read_password, settings_from_variables};
-use crate::tls::{Connector, IdentityFiles, TlsError};
+use kvorum_config::tls::{Connector, IdentityFiles, TlsError};
+use kvorum_config::{Config, ConfigError, Secret};
+use kvorum_control::files::{read_password, settings_from_variables};
 
 const HEADING: &str = "Connection";
 

@@ -4,10 +4,11 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use kvorum_command::parse_integer;
+use kvorum_config::HostPort;
+use kvorum_protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
+
 use crate::client::access::Access;
-use crate::command::parse_integer;
-use crate::config::HostPort;
-use crate::protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 256 << 10;
@@ -48,7 +49,7 @@ impl Connection {
     }
 
     /// Like [`Self::open`]. The socket is for changing the timeouts.
-    pub fn open_with_socket(
+    pub(crate) fn open_with_socket(
         address: &HostPort,
         access: &Access,
         wait_max: Duration,
@@ -79,13 +80,13 @@ impl Connection {
     }
 
     /// `address` names the other side in errors.
-    pub fn over(stream: Box<dyn Duplex>, address: &HostPort) -> Self {
+    pub(crate) fn over(stream: Box<dyn Duplex>, address: &HostPort) -> Self {
         Self { address: address.clone(), stream: BufReader::with_capacity(BUFFER_BYTES, stream), database: 0 }
     }
 
     /// § During a migration the old Redis often listens at the default address, and must not be taken for the cluster.
     /// A user who may not run INFO is taken at their word.
-    pub fn require_kvorum(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn require_kvorum(&mut self) -> Result<(), ClientError> {
         match self.try_call(&[b"INFO", b"server"])? {
             Some(Frame::Bulk(info)) if !String::from_utf8_lossy(&info).contains("\nkvorum_version:") => {
                 Err(ClientError::NotKvorum(self.address.clone()))
@@ -95,7 +96,7 @@ impl Connection {
     }
 
     /// § Waits for the reply, because commands behind a refused SELECT would reach the wrong database.
-    pub fn select(&mut self, database: u64) -> Result<(), ClientError> {
+    pub(crate) fn select(&mut self, database: u64) -> Result<(), ClientError> {
         if self.database != database {
             self.call(&[b"SELECT", database.to_string().as_bytes()])?;
             self.database = database;
@@ -103,13 +104,13 @@ impl Connection {
         Ok(())
     }
 
-    pub fn call(&mut self, words: &[&[u8]]) -> Result<Frame, ClientError> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Frame, ClientError> {
         self.send(&encoded(words))?;
         self.receive()
     }
 
     /// Like `call`, but an error reply is `None`.
-    pub fn try_call(&mut self, words: &[&[u8]]) -> Result<Option<Frame>, ClientError> {
+    pub(crate) fn try_call(&mut self, words: &[&[u8]]) -> Result<Option<Frame>, ClientError> {
         match self.call(words) {
             Err(ClientError::Refused { .. }) => Ok(None),
             reply => reply.map(Some),
@@ -132,13 +133,13 @@ impl Connection {
         }
     }
 
-    pub fn send(&mut self, commands: &[u8]) -> Result<(), ClientError> {
+    pub(crate) fn send(&mut self, commands: &[u8]) -> Result<(), ClientError> {
         let stream = self.stream.get_mut();
         stream.write_all(commands).and_then(|()| stream.flush()).map_err(|error| self.failed(error))
     }
 
     /// An error reply is [`ClientError::Refused`], after which the connection can still be used.
-    pub fn receive(&mut self) -> Result<Frame, ClientError> {
+    pub(crate) fn receive(&mut self) -> Result<Frame, ClientError> {
         let (mut bytes, mut lines_left) = (Vec::new(), 1_u64);
         // Collects exactly one reply, so that it is decoded once.
         while lines_left > 0 {
@@ -170,7 +171,7 @@ impl Connection {
     }
 
     /// The next line, without its line break.
-    pub fn read_line(&mut self) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn read_line(&mut self) -> Result<Vec<u8>, ClientError> {
         let mut line = Vec::new();
         let read = self.stream.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
         match read.map_err(|error| self.failed(error))? {
@@ -180,11 +181,11 @@ impl Connection {
         }
     }
 
-    pub fn malformed(&self) -> ClientError {
+    pub(crate) fn malformed(&self) -> ClientError {
         ClientError::Malformed { address: self.address.clone() }
     }
 
-    pub fn refused(&self, message: &str) -> ClientError {
+    pub(crate) fn refused(&self, message: &str) -> ClientError {
         ClientError::Refused { address: self.address.clone(), message: message.replace(char::is_control, " ") }
     }
 

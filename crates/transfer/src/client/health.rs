@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_config::HostPort;
+
 use super::access::Access;
 use super::connection::{ClientError, Connection};
-use crate::command::WireError;
-use crate::config::HostPort;
 
 /// Fails unless the node answers PING, says that all key slots are served, and is not waiting for the snapshot of a
 /// Redis that the cluster follows.
@@ -23,7 +24,7 @@ pub fn check_health(address: &HostPort, access: &Access, timeout: Duration) -> R
 }
 
 /// Like [`check_health`], but passes while a followed Redis is awaited, which can take any time.
-pub(crate) fn check_started(address: &HostPort, access: &Access, timeout: Duration) -> Result<(), String> {
+pub fn check_started(address: &HostPort, access: &Access, timeout: Duration) -> Result<(), String> {
     check_slots(&mut Connection::open(address, access, timeout).map_err(|error| error.to_string())?)
 }
 
@@ -67,7 +68,7 @@ mod tests {
     }
 
     fn check(replies: &[&str], password: Option<&str>) -> Result<(), String> {
-        let password = password.map(|password| crate::config::Secret(password.to_owned()));
+        let password = password.map(|password| kvorum_config::Secret(password.to_owned()));
         check_health(&node_that_answers(replies), &Access { password, ..Access::default() }, Duration::from_secs(5))
     }
 

@@ -6,8 +6,7 @@ mod health;
 pub mod progress;
 
 pub use access::{Access, AccessError, AccessFlags};
-pub use connection::{ClientError, Connection, encoded};
-pub use health::check_health;
-pub(crate) use health::check_started;
-pub(crate) use progress::is_confirmed;
-pub use progress::say;
+pub(crate) use connection::encoded;
+pub use connection::{ClientError, Connection};
+pub use health::{check_health, check_started};
+pub use progress::{is_confirmed, say};

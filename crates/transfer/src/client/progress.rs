@@ -42,7 +42,7 @@ pub fn say(line: &str) {
 }
 
 /// Asks the operator. Without a terminal the answer is no.
-pub(crate) fn is_confirmed(question: &str) -> bool {
+pub fn is_confirmed(question: &str) -> bool {
     if !std::io::stdin().is_terminal() {
         return false;
     }

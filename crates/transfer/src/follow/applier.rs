@@ -8,6 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kvorum_command::{ChannelKind, OpCode, parse_integer};
+use kvorum_control::files::{BUFFER_BYTES, Spool};
+use kvorum_group::{BatchPlace, FollowFence, FollowOp, ResumePoint};
+use kvorum_keyspace::rdb::file::Record;
+use kvorum_protocol::OwnedArgs;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::task;
+use kvorum_server::{publish, replay_index_edit, reset_libraries};
+use kvorum_topology::LinkState;
 use tokio::sync::oneshot;
 
 use super::courier::Courier;
@@ -15,16 +24,7 @@ use super::handshake::Start;
 use super::intake::Intake;
 use super::link::{Link, LinkError, RETRY_PAUSE, pause_for};
 use super::snapshot::{Values, read_snapshot};
-use crate::cluster::LinkState;
-use crate::collections::CollectTree;
-use crate::command::{ChannelKind, OpCode, parse_integer};
-use crate::files::{BUFFER_BYTES, Spool};
-use crate::group::{BatchPlace, FollowFence, FollowOp, ResumePoint};
-use crate::protocol::OwnedArgs;
-use crate::rdb::file::Record;
-use crate::server::{publish, replay_index_edit, reset_libraries};
-use crate::task;
-use crate::transfer::replay::{CommandReader, IndexStep, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
+use crate::replay::{CommandReader, IndexStep, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
 pub struct Applier<'a> {
     link: &'a Arc<Link>,

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::future::join_all;
+use kvorum_command::Outline;
+use kvorum_command::op::HEADER_BYTES;
+use kvorum_control::replication::{Delay, StreamAnswer, StreamCall};
+use kvorum_group::{BatchPlace, BatchResult, ResumePoint, StreamStep};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, Stream, Topology};
 
 use super::link::{Link, LinkError, pause_for};
-use crate::cluster::{GroupId, Stream, Topology};
-use crate::collections::SortedMap;
-use crate::command::Outline;
-use crate::command::op::HEADER_BYTES;
-use crate::group::{BatchPlace, BatchResult, ResumePoint, StreamStep};
-use crate::random;
-use crate::replication::{Delay, StreamAnswer, StreamCall};
-use crate::transfer::replay::Share;
+use crate::replay::Share;
 
 /// An election is no trouble.
 const UNREPORTED_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -6,9 +6,10 @@
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use kvorum_control::files::Spool;
+
 use super::link::Link;
 use crate::client::{Connection, encoded};
-use crate::files::Spool;
 
 /// Redis's default `repl-timeout`. The source pings every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

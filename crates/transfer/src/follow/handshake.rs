@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use kvorum_config::tls::{Connector, IdentityFiles};
+use kvorum_config::{HostPort, Secret};
+use kvorum_group::ResumePoint;
+use kvorum_protocol::Frame;
+use kvorum_topology::LinkState;
+
 use super::link::{Job, Link, LinkError, POLL};
 use crate::client::{Access, ClientError, Connection, encoded};
-use crate::cluster::LinkState;
-use crate::config::{HostPort, Secret};
-use crate::group::ResumePoint;
-use crate::protocol::Frame;
-use crate::tls::{Connector, IdentityFiles};
-use crate::transfer::layout::Layout;
-use crate::transfer::replay::JsonDialect;
-use crate::transfer::survey::{SourceKind, source_kind};
+use crate::layout::Layout;
+use crate::replay::JsonDialect;
+use crate::survey::{SourceKind, source_kind};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
 const REPLICATION_ID_BYTES: usize = 40;

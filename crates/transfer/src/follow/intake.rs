@@ -3,10 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::io::{self, Read};
 
+use kvorum_control::files::Spool;
+use kvorum_control::replication::Delay;
+use kvorum_runtime::ledger::{Grant, Part};
+
 use super::link::{Link, LinkError, RETRY_PAUSE};
-use crate::files::Spool;
-use crate::ledger::{Grant, Part};
-use crate::replication::Delay;
 
 /// Up to this size a key or command counts among the link's buffers.
 const SMALL_BYTES_MAX: u64 = 512 << 10;

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use kvorum_config::tls::TlsError;
+use kvorum_control::replication::{Delay, LinkReport, SURVEY_ID};
+use kvorum_group::Group;
+use kvorum_keyspace::rdb::file::FileError;
+use kvorum_runtime::task;
+use kvorum_server::Shared;
+use kvorum_topology::{FollowSource, Followed, LinkStatus, Stream, Topology};
 use tokio::sync::oneshot;
 
 use crate::client::ClientError;
-use crate::cluster::{FollowSource, Followed, LinkStatus, Stream, Topology};
-use crate::group::Group;
-use crate::rdb::file::FileError;
-use crate::replication::{Delay, LinkReport, SURVEY_ID};
-use crate::server::Shared;
-use crate::task;
-use crate::tls::TlsError;
-use crate::transfer::layout::LayoutError;
-use crate::transfer::replay::ReplayError;
-use crate::transfer::survey::Sentinel;
+use crate::layout::LayoutError;
+use crate::replay::ReplayError;
+use crate::survey::Sentinel;
 
 /// How often a thread that waits checks whether the link is still wanted, or has a new offset to acknowledge.
 pub const POLL: Duration = Duration::from_millis(10);

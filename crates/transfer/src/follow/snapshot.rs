@@ -7,10 +7,11 @@
 
 use std::io::{BufRead, Read};
 
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_keyspace::rdb::file::{FileError, FileReader, Record};
+
 use super::link::LinkError;
-use crate::keyspace::DATABASE_COUNT;
-use crate::rdb::file::{FileError, FileReader, Record};
-use crate::transfer::replay::ReplayError;
+use crate::replay::ReplayError;
 
 const LINE_BYTES_MAX: u64 = 64;
 

@@ -7,6 +7,12 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
+use kvorum_control::files::{BUFFER_BYTES, Spool};
+use kvorum_group::{FollowFence, FollowOp, Group};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_server::Shared;
+use kvorum_topology::{FollowSource, Followed, Halt, LinkState, LinkStatus};
 use tokio::task::JoinSet;
 
 use super::applier::{Applier, Sink};
@@ -17,12 +23,6 @@ use super::intake::Intake;
 use super::link::{Job, Link, LinkError};
 use super::snapshot::check_snapshot;
 use super::surveyor::survey;
-use crate::cluster::{FollowSource, Followed, Halt, LinkState, LinkStatus};
-use crate::files::{BUFFER_BYTES, Spool};
-use crate::group::{FollowFence, FollowOp, Group};
-use crate::server::Shared;
-use crate::slot::KeySlot;
-use crate::task::{self, Spawn};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

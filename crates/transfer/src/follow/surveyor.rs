@@ -5,12 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_config::HostPort;
+use kvorum_topology::{Followed, Halt, Stream};
+
 use super::handshake::access;
 use super::link::{Link, LinkError};
-use crate::cluster::{Followed, Halt, Stream};
-use crate::config::HostPort;
-use crate::transfer::layout::{Layout, LayoutError, SourceCluster, dialled, recorded};
-use crate::transfer::survey::is_moving_slots;
+use crate::layout::{Layout, LayoutError, SourceCluster, dialled, recorded};
+use crate::survey::is_moving_slots;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A resharding is many moves, and each new copy makes a primary fork. So the source must stay as it is for this long.

@@ -3,16 +3,16 @@
 //! The types of the keys show only in the source's snapshot, which the cluster checks before it loads a key.
 
 use indicatif::HumanBytes;
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Frame;
 
 use super::error::MigrateError;
 use super::sides::Info;
 use crate::client::progress::say;
 use crate::client::{ClientError, Connection};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Frame;
-use crate::transfer::error::keys;
-use crate::transfer::follow::{LinkError, check_kind};
-use crate::transfer::survey::databases;
+use crate::error::keys;
+use crate::follow::{LinkError, check_kind};
+use crate::survey::databases;
 
 /// A busy source fills a smaller backlog during one failover of the cluster.
 const BACKLOG_BYTES_ADVISED: u64 = 64 << 20;

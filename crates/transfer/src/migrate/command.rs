@@ -1,6 +1,9 @@
 //! The steps of `kvorum migrate`: check, copy, compare, ask, cut over.
 
 use clap::Args;
+use kvorum_config::{HostPort, SourceUrl};
+use kvorum_control::replication::FollowError;
+use kvorum_topology::RoleName;
 
 use super::checks::{check_cut_over, check_source, is_watched};
 use super::compare::compare;
@@ -10,17 +13,14 @@ use super::error::MigrateError;
 use super::failure::{Attempt, NOT_CUT_OVER};
 use super::shards_cut_over;
 use super::sides::{Info, REPLY_WAIT_MAX, Sides};
+use crate::check::Existing;
 use crate::client::{Access, AccessFlags, Connection, is_confirmed, progress, say};
-use crate::cluster::RoleName;
-use crate::config::{HostPort, SourceUrl};
-use crate::replication::FollowError;
-use crate::transfer::check::Existing;
-use crate::transfer::error::TransferError;
-use crate::transfer::indexes::FoundIndexes;
-use crate::transfer::layout::{SourceCluster, recorded};
-use crate::transfer::prefixes::list_prefixes;
-use crate::transfer::source::{SourceLogin, fetch_dumps};
-use crate::transfer::target::Target;
+use crate::error::TransferError;
+use crate::indexes::FoundIndexes;
+use crate::layout::{SourceCluster, recorded};
+use crate::prefixes::list_prefixes;
+use crate::source::{SourceLogin, fetch_dumps};
+use crate::target::Target;
 
 #[derive(Debug, Args)]
 pub struct MigrateFlags {

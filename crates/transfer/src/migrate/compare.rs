@@ -8,18 +8,18 @@ use std::collections::HashMap;
 use std::fmt;
 
 use indicatif::{HumanCount, ProgressBar};
+use kvorum_protocol::{Frame, encode_command};
+use kvorum_runtime::clock::Timestamp;
 
 use super::digest::{digest, is_limiter_state};
 use super::error::MigrateError;
 use super::shards::Reached;
 use super::sides::Sides;
 use crate::client::{ClientError, progress};
-use crate::clock::Timestamp;
-use crate::protocol::{Frame, encode_command};
-use crate::transfer::error::{TransferError, keys};
-use crate::transfer::scan::{measure, next_page, pipelines};
-use crate::transfer::survey::databases;
-use crate::transfer::target::{Batch, Outcome};
+use crate::error::{TransferError, keys};
+use crate::scan::{measure, next_page, pipelines};
+use crate::survey::databases;
+use crate::target::{Batch, Outcome};
 
 /// DUMP of a larger value would hold up the source's clients.
 const VALUE_BYTES_MAX: u64 = 8 << 20;

@@ -12,12 +12,12 @@
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use kvorum_topology::{FollowStatus, LinkState};
 
 use super::checks::is_watched;
 use super::error::MigrateError;
 use super::sides::{Info, Sides};
 use crate::client::ClientError;
-use crate::cluster::{FollowStatus, LinkState};
 
 pub const PAUSE: Duration = Duration::from_secs(5);
 /// The writers are held once the cluster lags by less than this, or has tried for that so many times.

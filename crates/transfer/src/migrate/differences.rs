@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_command::acl::{DEFAULT_USER, RuleError, User, split_words};
+use kvorum_command::table;
+use kvorum_config::{KeyspaceEvents, PubsubDefault};
+use kvorum_protocol::Frame;
+use kvorum_runtime::collections::CollectTree;
+
 use super::checks::{setting, setting_value};
 use super::error::MigrateError;
 use super::sides::{Info, Sides};
-use crate::acl::{DEFAULT_USER, RuleError, User, split_words};
-use crate::collections::CollectTree;
-use crate::command::table;
-use crate::config::{KeyspaceEvents, PubsubDefault};
-use crate::protocol::Frame;
-use crate::transfer::error::TransferError;
-use crate::transfer::settings::replacing_rules;
+use crate::error::TransferError;
+use crate::settings::replacing_rules;
 
 /// The settings that applications notice, and that have an effect in Kvorum.
 const SETTINGS: [(&str, Scope, Notable); 7] = [

@@ -2,20 +2,20 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::clock::Timestamp;
-use crate::command::{hyperloglog_registers, parse_integer};
-use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::count_min::CountMinSketch;
-use crate::keyspace::types::cuckoo::CuckooFilter;
-use crate::keyspace::types::json::{Document, Kind, Node, Number};
-use crate::keyspace::types::stream::{Stream, StreamId};
-use crate::keyspace::types::t_digest::TDigest;
-use crate::keyspace::types::time_series::{Direction, TIME_MS_MAX, TimeSeries};
-use crate::keyspace::types::top_k::{Dimensions, TopK};
-use crate::keyspace::types::vector_set::VectorSet;
-use crate::keyspace::{AnyValue, Value, ValueType};
-use crate::rdb::Element;
-use crate::rdb::file::{FileReader, Record, Version, dumped_key, file_head};
+use kvorum_command::{hyperloglog_registers, parse_integer};
+use kvorum_keyspace::rdb::Element;
+use kvorum_keyspace::rdb::file::{FileReader, Record, Version, dumped_key, file_head};
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::count_min::CountMinSketch;
+use kvorum_keyspace::types::cuckoo::CuckooFilter;
+use kvorum_keyspace::types::json::{Document, Kind, Node, Number};
+use kvorum_keyspace::types::stream::{Stream, StreamId};
+use kvorum_keyspace::types::t_digest::TDigest;
+use kvorum_keyspace::types::time_series::{Direction, TIME_MS_MAX, TimeSeries};
+use kvorum_keyspace::types::top_k::{Dimensions, TopK};
+use kvorum_keyspace::types::vector_set::VectorSet;
+use kvorum_keyspace::{AnyValue, Value, ValueType};
+use kvorum_runtime::clock::Timestamp;
 
 /// Redis 6.2 tells only how long a key has left, so its expiry time is known to within this.
 const LIMITER_MARGIN_MS: u64 = 10_000;

@@ -1,9 +1,10 @@
 //! Values that differ between a source and its follower although both got the same writes.
 
+use kvorum_keyspace::rdb::file::payload_of;
+use kvorum_keyspace::types::t_digest::Summary;
+use kvorum_keyspace::{Collection, CollectionType, Dice, HashSecret, MemberHasher};
+
 use super::*;
-use crate::keyspace::types::t_digest::Summary;
-use crate::keyspace::{Collection, CollectionType, Dice, HashSecret, MemberHasher};
-use crate::rdb::file::payload_of;
 
 fn digest_of<T: CollectionType>(fill: impl FnOnce(&mut T)) -> (Option<u64>, Vec<u8>) {
     let mut value = T::from(Collection::new(T::TYPE, MemberHasher::new(HashSecret([1; 4]))));

@@ -1,12 +1,12 @@
 //! Why a migration has not been finished.
 
 use indicatif::HumanBytes;
+use kvorum_keyspace::rdb::file::shown_key;
 
 use crate::client::ClientError;
-use crate::rdb::file::shown_key;
-use crate::transfer::error::TransferError;
-use crate::transfer::follow::LinkError;
-use crate::transfer::layout::LayoutError;
+use crate::error::TransferError;
+use crate::follow::LinkError;
+use crate::layout::LayoutError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {

@@ -3,11 +3,12 @@
 //! § A whole copy is never deleted here, nor a load that can still finish: if the source has died, the cluster has the
 //! only copy. Following that this run did not start is not ended either.
 
+use kvorum_config::HostPort;
+use kvorum_topology::{FollowStatus, LinkState};
+
 use super::error::MigrateError;
 use super::sides::Sides;
-use crate::cluster::{FollowStatus, LinkState};
-use crate::config::HostPort;
-use crate::transfer::error::TransferError;
+use crate::error::TransferError;
 
 pub const NOT_CUT_OVER: &str = "Nothing was cut over, and the source goes on as it was.";
 const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy, and a source that comes back empty \

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use kvorum_topology::{LinkState, StreamStatus};
 
 use super::error::MigrateError;
 use super::sides::{Info, POLL_MAX, REPLY_WAIT_MAX, Sides, running, show_progress};
 use crate::client::{ClientError, Connection, say};
-use crate::cluster::{LinkState, StreamStatus};
-use crate::transfer::layout::{Layout, LayoutError, SourceCluster, SourceNode};
+use crate::layout::{Layout, LayoutError, SourceCluster, SourceNode};
 
 /// Longer than a failover takes with Redis's default `cluster-node-timeout`.
 const TROUBLE_MAX: Duration = Duration::from_secs(60);

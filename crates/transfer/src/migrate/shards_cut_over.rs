@@ -18,7 +18,7 @@ use super::cut_over::{Counts, DONE, PAUSE, approach, halfway};
 use super::error::MigrateError;
 use super::sides::Sides;
 use crate::client::{ClientError, Connection};
-use crate::transfer::layout::{Layout, SourceNode};
+use crate::layout::{Layout, SourceNode};
 
 const REPLICAS_SETTING: &str = "min-replicas-to-write";
 const RETIRED: &str = "1000";

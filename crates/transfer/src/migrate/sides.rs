@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar};
+use kvorum_protocol::Frame;
+use kvorum_topology::{ClusterStatus, FollowStatus, LinkState};
 
 use super::error::MigrateError;
 use crate::client::Connection;
-use crate::cluster::{ClusterStatus, FollowStatus, LinkState};
-use crate::protocol::Frame;
-use crate::transfer::error::{TransferError, keys};
-use crate::transfer::layout::SourceCluster;
-use crate::transfer::target::Target;
+use crate::error::{TransferError, keys};
+use crate::layout::SourceCluster;
+use crate::target::Target;
 
 pub const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// For so long the link may be in trouble, as during a failover.

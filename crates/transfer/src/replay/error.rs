@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::rdb::file::{FileError, shown_key};
+use kvorum_keyspace::rdb::file::{FileError, shown_key};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {

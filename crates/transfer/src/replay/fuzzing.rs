@@ -2,12 +2,13 @@
 
 use std::io::BufReader;
 
+use kvorum_command::op;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::LATEST_LEVEL;
+
 use super::json::JsonDialect;
 use super::reader::CommandReader;
 use super::writes::Writes;
-use crate::clock::Timestamp;
-use crate::cluster::LATEST_LEVEL;
-use crate::command::op;
 
 /// Any bytes give the same units however they arrive, and from whichever offset they are resumed. Their ops decode.
 pub fn check_any_stream(input: &[u8]) {
@@ -40,7 +41,7 @@ fn units(input: &[u8], buffer_bytes: usize) -> Vec<(u64, Vec<Vec<u8>>)> {
 fn a_stream_with_any_one_byte_changed_is_read_or_refused() {
     let mut stream = b"\n#TS:1\r\n".to_vec();
     for line in ["SELECT 3", "MULTI", "RENAME a b", "XTRIM s MAXLEN = 1 LIMIT 9", "EXEC", "FUNCTION FLUSH"] {
-        crate::protocol::encode_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut stream);
+        kvorum_protocol::encode_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut stream);
     }
     assert_eq!(units(&stream, 5).iter().map(|(_, words)| words.len()).collect::<Vec<_>>(), [0, 0, 2, 10, 2]);
     for (at, byte) in (0..stream.len()).flat_map(|at| b"09*$-\n".map(|byte| (at, byte))) {

@@ -3,11 +3,10 @@
 //! A definition that Kvorum cannot hold is named in the log and left out, because no key depends on it.
 
 use bytes::Bytes;
-
-use crate::cluster::{IndexEdit, StoredIndexes};
-use crate::protocol::Args;
-use crate::rdb::file::shown_key;
-use crate::search::{Definition, SearchError};
+use kvorum_keyspace::rdb::file::shown_key;
+use kvorum_protocol::Args;
+use kvorum_search::{Definition, SearchError};
+use kvorum_topology::{IndexEdit, StoredIndexes};
 
 pub enum IndexStep {
     /// The arguments of FT.CREATE.
@@ -86,8 +85,9 @@ fn stored_words(given: &[Bytes], definition: Result<Definition, SearchError>) ->
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn step(line: &str) -> Option<IndexStep> {
         IndexStep::of(&OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>()).args())

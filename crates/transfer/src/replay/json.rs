@@ -2,8 +2,8 @@
 //!
 //! A source passes a write on only if it has succeeded, so its conditions and its targets' types are known to fit.
 
-use crate::command::parse_integer;
-use crate::protocol::{Args, OwnedArgs};
+use kvorum_command::parse_integer;
+use kvorum_protocol::{Args, OwnedArgs};
 
 /// The first version of RedisJSON that deletes a key with its root's last child, as MODULE LIST has it.
 const REDIS_8_MODULE_VERSION: i64 = 80_000;

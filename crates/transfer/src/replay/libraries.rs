@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_command::{FunctionCommand, FunctionError, open_libraries};
+use kvorum_protocol::Args;
+use kvorum_script::library_name;
+use kvorum_topology::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
+
 use super::error::ReplayError;
-use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
-use crate::command::{FunctionCommand, FunctionError, open_libraries};
-use crate::protocol::Args;
-use crate::script::library_name;
 
 /// The sources of libraries, by name.
 pub type Sources = BTreeMap<String, Vec<u8>>;

@@ -7,8 +7,9 @@
 
 use std::io::{BufRead, Read};
 
+use kvorum_protocol::{ArgRange, Args, Requests, STRING_BYTES_MAX, parse_integer};
+
 use super::error::ReplayError;
-use crate::protocol::{ArgRange, Args, Requests, STRING_BYTES_MAX, parse_integer};
 
 /// As it is sent. A unit becomes one entry, which must fit one message to a follower.
 const UNIT_BYTES_MAX: u64 = 528 << 20;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use kvorum_command::Row;
+use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
+use kvorum_protocol::{Args, OwnedArgs};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, Topology};
+
 use super::error::ReplayError;
-use crate::cluster::{GroupId, Topology};
-use crate::collections::SortedMap;
-use crate::command::Row;
-use crate::protocol::{Args, OwnedArgs};
-use crate::slot::{KeySlot, KeySlotRanges};
 
 /// The key slots of a stream, and their groups.
 pub struct Share {

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use kvorum_command::op::{self, BODY_BYTES_MAX, OpWriter};
+use kvorum_command::{ChannelKind, NodeCommand, OpCode, Row, Run, Target, WireError, parse_integer, table};
+use kvorum_group::plan_flush_of;
+use kvorum_keyspace::rdb::file::StoredKey;
+use kvorum_keyspace::{DATABASE_COUNT, NOTHING_DUE};
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::{Args, IntegerText, OwnedArgs};
+use kvorum_runtime::clock::Timestamp;
 
 use super::error::ReplayError;
 use super::indexes::IndexStep;
 use super::json::JsonDialect;
 use super::libraries::LibraryStep;
 use super::share::Share;
-use crate::clock::Timestamp;
-use crate::command::op::{self, BODY_BYTES_MAX, OpWriter};
-use crate::command::{self, ChannelKind, NodeCommand, OpCode, Row, Run, Target, WireError, parse_integer, table};
-use crate::group::plan_flush_of;
-use crate::keyspace::{DATABASE_COUNT, NOTHING_DUE};
-use crate::protocol::{Args, IntegerText, OwnedArgs};
-use crate::rdb::file::StoredKey;
-use crate::slot::{KeySlot, Spread};
-use crate::transfer::rebuild::{Piece, rebuild};
-use crate::transfer::time_series::{RuleReach, lost_rules, needs_pieces};
+use crate::rebuild::{Piece, rebuild};
+use crate::time_series::{RuleReach, lost_rules, needs_pieces};
 
 /// A batch is full at either number. One unit may take it beyond them.
 const BATCH_COMMANDS_MAX: usize = 8000;
@@ -176,7 +176,7 @@ impl Writes {
     }
 
     fn add_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
-        if command::keys_of(target.row, args).next().is_some_and(|key| self.is_foreign(key)) {
+        if kvorum_command::keys_of(target.row, args).next().is_some_and(|key| self.is_foreign(key)) {
             // A shard may still be deleting the keys that it gave away before this stream began.
             return if target.row.deletes_keys() { Ok(()) } else { Err(ReplayError::SlotMove) };
         }
@@ -223,11 +223,11 @@ impl Writes {
 }
 
 fn target_of(row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
-    match (command::key_slot_of(row, args), command::check_reach(row, args)) {
+    match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
         (Ok(Some(key_slot)), Ok(())) => Ok(Target { row, key_slot, is_joint: false }),
         (Ok(None), Ok(())) => Err(WireError::WrongArity(row.name)),
         (Err(WireError::CrossSlot), _) | (Ok(_), Err(_)) => {
-            Ok(Target { row, key_slot: command::key_slots_of(row, args)?[0], is_joint: true })
+            Ok(Target { row, key_slot: kvorum_command::key_slots_of(row, args)?[0], is_joint: true })
         }
         (Err(error), _) => Err(error),
     }

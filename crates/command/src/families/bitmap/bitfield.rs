@@ -1,11 +1,12 @@
 //! BITFIELD and BITFIELD_RO: several reads and writes of integer fields in one string.
 
-use crate::command::errors::WireError;
-use crate::command::families::bitmap::field::{Field, Overflow};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{Access, Db, DbMut, Peak, Sizing, commands};
-use crate::keyspace::{Event, Value};
-use crate::protocol::{Args, Reply};
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::{Args, Reply};
+
+use crate::errors::WireError;
+use crate::families::bitmap::field::{Field, Overflow};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{Access, Db, DbMut, Peak, Sizing, commands};
 
 commands! { [Bitmap]
     "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield)

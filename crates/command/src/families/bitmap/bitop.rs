@@ -1,12 +1,12 @@
 //! BITOP: combines whole strings bit by bit.
 
 use bytes::Bytes;
+use kvorum_keyspace::{SharedValue, Value};
+use kvorum_protocol::Reply;
 
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
-use crate::keyspace::{SharedValue, Value};
-use crate::protocol::Reply;
+use crate::errors::WireError;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
 
 commands! { [Bitmap]
     "bitop" -4 [Write DenyOom] key(2, Replace) keys(3, -1, 1, Read) long_write(32, bitop) by_keys(bitop_peak);

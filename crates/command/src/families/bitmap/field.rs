@@ -1,9 +1,10 @@
 //! A field: an integer of 1 to 64 bits at any bit offset of a string.
 
-use crate::command::errors::WireError;
-use crate::command::parse::parse_integer;
-use crate::command::spec::{DbMut, STRING_BYTES_MAX};
-use crate::keyspace::Value;
+use kvorum_keyspace::Value;
+
+use crate::errors::WireError;
+use crate::parse::parse_integer;
+use crate::spec::{DbMut, STRING_BYTES_MAX};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Field {

@@ -7,7 +7,7 @@ mod field;
 mod search;
 mod single;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub use bitfield::bitfield_offsets;
 

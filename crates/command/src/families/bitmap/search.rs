@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, Keyword, integer_argument};
-use crate::command::spec::{Db, commands};
-use crate::keyspace::SharedValue;
-use crate::protocol::Reply;
+use kvorum_keyspace::SharedValue;
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::parse::{Argv, Keyword, integer_argument};
+use crate::spec::{Db, commands};
 
 commands! { [Bitmap]
     "bitcount" -2 [Readonly] key(1, Read) long_read(bitcount);

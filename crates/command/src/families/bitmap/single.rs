@@ -1,11 +1,12 @@
 //! One bit at a time: SETBIT and GETBIT.
 
-use crate::command::errors::WireError;
-use crate::command::families::bitmap::field::Field;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
-use crate::keyspace::Event;
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::bitmap::field::Field;
+use crate::parse::Argv;
+use crate::spec::{Db, DbMut, Peak, Sizing, commands};
 
 commands! { [Bitmap]
     "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_peak);

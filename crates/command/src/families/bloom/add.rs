@@ -2,14 +2,15 @@
 
 use std::ops::RangeInclusive;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::bloom::{BloomFilter, Growth, HASH_COUNT_MAX, Refusal};
+use kvorum_keyspace::types::pages::STORED_PAGE_BYTES;
+use kvorum_protocol::Reply;
+
 use super::read::lookup_bytes;
-use crate::command::errors::{BloomError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::bloom::{BloomFilter, Growth, HASH_COUNT_MAX, Refusal};
-use crate::keyspace::types::pages::STORED_PAGE_BYTES;
-use crate::protocol::Reply;
+use crate::errors::{BloomError, WireError};
+use crate::parse::{Argv, parse_double, parse_integer};
+use crate::spec::{DbMut, Peak, Size, Sizing, commands};
 
 commands! { [Bloom]
     "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_peak);

@@ -5,13 +5,14 @@
 
 use std::ops::Range;
 
-use crate::command::errors::{BloomError, WireError};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES, rest_of_array};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES, rest_of_array};
+use kvorum_protocol::Reply;
+
+use crate::errors::{BloomError, WireError};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 
 commands! { [Bloom]
     "bf.scandump"  3 [Readonly]      key(1, Read) long_read(bf_scandump);
@@ -19,7 +20,7 @@ commands! { [Bloom]
 }
 
 /// Loading a chunk of this size hardly delays its group's other writes.
-pub(in crate::command::families) const CHUNK_BYTES_MAX: usize = 1 << 20;
+pub(in crate::families) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 fn bf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let filter: BloomFilter = db.get(args.word()?)?.ok_or(BloomError::NotFound)?;
@@ -58,7 +59,7 @@ fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
     Ok(())
 }
 
-pub(in crate::command::families) fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+pub(in crate::families) fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     let (key, chunk) = (args.next()?, args.nth(1)?);
     let bytes = (chunk.len() / PAGE_BYTES + 2) as u64 * STORED_PAGE_BYTES;
     sizing.replace(key, Size { bytes, len: 0 });

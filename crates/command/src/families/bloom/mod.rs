@@ -4,7 +4,7 @@ mod add;
 mod chunks;
 mod read;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub(crate) use add::reserved_bytes;
 pub(super) use chunks::{CHUNK_BYTES_MAX, loadchunk_peak};

@@ -1,10 +1,11 @@
 //! Asking a filter for items and for its figures. Hot path.
 
-use crate::command::errors::{BloomError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::bloom::{BloomFilter, Layer};
-use crate::protocol::{Protocol, Reply};
+use kvorum_keyspace::types::bloom::{BloomFilter, Layer};
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::errors::{BloomError, WireError};
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { [Bloom]
     "bf.exists"   3 [Readonly Fast] key(1, Read) long_read(bf_exists);

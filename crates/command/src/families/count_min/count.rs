@@ -1,14 +1,14 @@
 //! Counting items, and estimating their counts. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::count_min::{CountMinSketch, DEPTH_MAX, SKETCH_BYTES_MAX};
+use kvorum_keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-use crate::command::errors::{CountMinError, WireError};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::count_min::{CountMinSketch, DEPTH_MAX, SKETCH_BYTES_MAX};
-use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
-use crate::protocol::Reply;
+use crate::errors::{CountMinError, WireError};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 
 commands! { [CountMin]
     "cms.incrby" -4 [Write DenyOom] key(1, Update) counted_write(532, cms_incrby, 65) by_keys(incrby_peak);

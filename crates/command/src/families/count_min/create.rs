@@ -1,11 +1,12 @@
 //! Creating sketches, and asking for their figures.
 
-use crate::command::errors::{CountMinError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{Db, DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::count_min::{CountMinSketch, Dimensions};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::count_min::{CountMinSketch, Dimensions};
+use kvorum_protocol::Reply;
+
+use crate::errors::{CountMinError, WireError};
+use crate::parse::{Argv, parse_double, parse_integer};
+use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
 
 commands! { [CountMin]
     "cms.initbydim"  4 [Write DenyOom Fast] key(1, Create) write(530, cms_initbydim) by_keys(create_peak);

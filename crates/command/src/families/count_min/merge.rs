@@ -1,13 +1,14 @@
 //! CMS.MERGE.
 
+use kvorum_keyspace::types::count_min::{CountMinSketch, SKETCH_BYTES_MAX};
+use kvorum_keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
+use kvorum_keyspace::{AnyValue, Event};
+use kvorum_protocol::Reply;
+
 use super::count::WORK_BYTES_MAX;
-use crate::command::errors::{CountMinError, WireError};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
-use crate::keyspace::types::count_min::{CountMinSketch, SKETCH_BYTES_MAX};
-use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
-use crate::keyspace::{AnyValue, Event};
-use crate::protocol::Reply;
+use crate::errors::{CountMinError, WireError};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
 
 commands! { [CountMin]
     "cms.merge" -4 [Write DenyOom] key(1, Edit) counted_keys(2, 1, Read, merged_keys)

@@ -4,7 +4,7 @@ mod count;
 mod create;
 mod merge;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub(crate) use create::reserved_bytes;
 

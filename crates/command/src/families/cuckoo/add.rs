@@ -1,14 +1,15 @@
 //! Creating filters and adding items. Hot path.
 
+use kvorum_keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Header, Insertion, PROBE_COUNT_MAX};
+use kvorum_keyspace::types::pages::STORED_PAGE_BYTES;
+use kvorum_keyspace::{Collection, Event, HashSecret, MemberHasher, ValueType};
+use kvorum_protocol::{Protocol, Reply};
+
 use super::options::{DEFAULTS, parse_insert, parse_reserve};
 use super::read::PROBE_WORK_BYTES;
-use crate::command::errors::{CuckooError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, Peak, Precision, Size, Sizing, commands};
-use crate::keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Header, Insertion, PROBE_COUNT_MAX};
-use crate::keyspace::types::pages::STORED_PAGE_BYTES;
-use crate::keyspace::{Collection, Event, HashSecret, MemberHasher, ValueType};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::{CuckooError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, Peak, Precision, Size, Sizing, commands};
 
 commands! { [Cuckoo]
     "cf.reserve"  -3 [Write DenyOom] key(1, Grow) write(520, cf_reserve) by_request(1, 0);

@@ -5,14 +5,15 @@
 
 use std::ops::Range;
 
-use crate::command::errors::{CuckooError, WireError};
-use crate::command::families::bloom::{CHUNK_BYTES_MAX, loadchunk_peak};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::cuckoo::{CuckooFilter, Header};
-use crate::keyspace::types::pages::rest_of_array;
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::cuckoo::{CuckooFilter, Header};
+use kvorum_keyspace::types::pages::rest_of_array;
+use kvorum_protocol::Reply;
+
+use crate::errors::{CuckooError, WireError};
+use crate::families::bloom::{CHUNK_BYTES_MAX, loadchunk_peak};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Db, DbMut, commands};
 
 commands! { [Cuckoo]
     "cf.scandump"  3 [Readonly Fast] key(1, Read) long_read(cf_scandump);

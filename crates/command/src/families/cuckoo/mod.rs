@@ -6,7 +6,7 @@ mod options;
 mod read;
 mod remove;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub(crate) use options::reserved_bytes;
 

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use crate::command::errors::{CuckooError, WireError};
-use crate::command::parse::{Argv, Keyword, parse_integer};
-use crate::keyspace::types::cuckoo::{BUCKET_SIZES, DISPLACEMENT_COUNTS, Dimensions, EXPANSIONS, Header};
+use kvorum_keyspace::types::cuckoo::{BUCKET_SIZES, DISPLACEMENT_COUNTS, Dimensions, EXPANSIONS, Header};
+
+use crate::errors::{CuckooError, WireError};
+use crate::parse::{Argv, Keyword, parse_integer};
 
 /// § Redis's defaults, for 1,024 items. They are no settings here, because replicas must agree on them.
 pub(super) const DEFAULTS: Dimensions =

@@ -1,10 +1,11 @@
 //! Asking a filter for items and for its figures. Hot path.
 
-use crate::command::errors::{CuckooError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Header, PROBE_COUNT_MAX};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Header, PROBE_COUNT_MAX};
+use kvorum_protocol::Reply;
+
+use crate::errors::{CuckooError, WireError};
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { [Cuckoo]
     "cf.exists"   3 [Readonly Fast] key(1, Read) long_read(cf_exists);

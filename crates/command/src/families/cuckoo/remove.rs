@@ -1,13 +1,14 @@
 //! Removing items, and compacting the layers that this leaves half empty.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::cuckoo::{CuckooFilter, FILTER_BYTES_MAX, Fingerprint, LAYER_COUNT_MAX, PROBE_COUNT_MAX};
+use kvorum_keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
+use kvorum_protocol::Reply;
+
 use super::read::PROBE_WORK_BYTES;
-use crate::command::errors::{CuckooError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::cuckoo::{CuckooFilter, FILTER_BYTES_MAX, Fingerprint, LAYER_COUNT_MAX, PROBE_COUNT_MAX};
-use crate::keyspace::types::pages::{PAGE_BYTES, STORED_PAGE_BYTES};
-use crate::protocol::Reply;
+use crate::errors::{CuckooError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, Peak, Size, Sizing, commands};
 
 commands! { [Cuckoo]
     "cf.del"     3 [Write Fast] key(1, Take) long_write(525, cf_del) by_keys(del_peak);

@@ -4,8 +4,9 @@
 //! (0xF5 | a library's source, as an RDB string)... | the trailer of `payload.rs`
 //! ```
 
-use crate::command::errors::{FunctionError, WireError};
-use crate::rdb::{DumpError, Input, Output, Version, check_trailer, with_trailer};
+use kvorum_keyspace::rdb::{DumpError, Input, Output, Version, check_trailer, with_trailer};
+
+use crate::errors::{FunctionError, WireError};
 
 const LIBRARY: u8 = 0xF5;
 /// Written by release candidates of Redis 7.0.

@@ -7,6 +7,6 @@ pub use libraries::{dump_libraries, open_libraries};
 pub use payload::restored_bytes_min;
 pub(crate) use payload::restored_collection;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[payload::commands] };

@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::time_series::unlink_unreachable;
-use crate::command::parse::{Argv, integer_argument};
-use crate::command::spec::{
+use kvorum_keyspace::rdb::{
+    self, DumpError, Footprint, Input, Output, Version, check_trailer, stated_version, with_trailer,
+};
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::count_min::CountMinSketch;
+use kvorum_keyspace::types::cuckoo::CuckooFilter;
+use kvorum_keyspace::types::list::List;
+use kvorum_keyspace::types::vector_set::VectorSet;
+use kvorum_keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
+use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::families::time_series::unlink_unreachable;
+use crate::parse::{Argv, integer_argument};
+use crate::spec::{
     Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, check_scratch, commands, reply_or_error,
 };
-use crate::keyspace::types::bloom::BloomFilter;
-use crate::keyspace::types::count_min::CountMinSketch;
-use crate::keyspace::types::cuckoo::CuckooFilter;
-use crate::keyspace::types::list::List;
-use crate::keyspace::types::vector_set::VectorSet;
-use crate::keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
-use crate::protocol::{REPLY_BYTES_MAX, Reply};
-use crate::rdb::{self, DumpError, Footprint, Input, Output, Version, check_trailer, stated_version, with_trailer};
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) long_read(dump);

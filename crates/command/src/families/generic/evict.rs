@@ -5,9 +5,10 @@
 //! ```
 //! The count is that of the leader's access mark, for the followers' ghost tables.
 
-use crate::command::spec::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
-use crate::keyspace::{Eviction, Policy, Victim};
-use crate::protocol::Reply;
+use kvorum_keyspace::{Eviction, Policy, Victim};
+use kvorum_protocol::Reply;
+
+use crate::spec::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
 
 pub fn eviction_code(policy: Policy) -> OpCode {
     if policy.is_volatile { OpCode::EVICT_VOLATILE } else { OpCode::EVICT }

@@ -4,11 +4,12 @@
 //! Body of an EXPIRE op: `key bytes | expire time i64 | condition u8`; of PERSIST: `key bytes`; of EXPIRE_DUE: a run of
 //! `key bytes`.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, ExpireUnit, integer_argument};
-use crate::command::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
-use crate::protocol::{Args, Reply};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::{Argv, ExpireUnit, integer_argument};
+use crate::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
 
 commands! { [Keyspace]
     "expire"      -3 [Write Fast]    key(1, Edit) planned(EXPIRE, plan_expire, apply_expire) by_request(1, 1);

@@ -1,10 +1,11 @@
 //! Commands on keys whatever they hold: DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Apply, DamagedBody, Db, DbMut, OpReader, OpWriter, commands};
-use crate::protocol::{Args, Reply};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Apply, DamagedBody, Db, DbMut, OpReader, OpWriter, commands};
 
 commands! { [Keyspace]
     "del"      -2 [Write]         keys(1, -1, 1, Delete) tips(Split Sum) planned(DEL, plan_del, apply_del) joint(41, del)

@@ -6,7 +6,7 @@ mod keys;
 mod object;
 mod transfer;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub use evict::{apply_evict, eviction_code, plan_eviction};
 pub use expiry::{apply_expire_due, apply_expire_step, plan_expire_due};

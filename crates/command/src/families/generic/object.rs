@@ -1,10 +1,11 @@
 //! How a key is stored: OBJECT's subcommands and MEMORY USAGE. None of them marks the key as used.
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::{Encoding, Entry, SPILLED_BYTES_MIN};
-use crate::protocol::Reply;
+use kvorum_keyspace::{Encoding, Entry, SPILLED_BYTES_MIN};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { []
     "object"          -2 [];

@@ -3,16 +3,17 @@
 //! Within one bucket and database, the first three have ops of their own, which release 0.1 knows. The body of RENAME
 //! and RENAMENX is `source bytes | destination bytes`, and COPY's has `replace u8` behind that.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::time_series::{relink_renamed, relink_within, unlink};
-use crate::command::parse::{Argv, database_argument, parse_integer};
-use crate::command::spec::{
+use kvorum_keyspace::{AnyValue, Entry, Event};
+use kvorum_protocol::slot::KEY_SLOT_COUNT;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::families::time_series::{relink_renamed, relink_within, unlink};
+use crate::parse::{Argv, database_argument, parse_integer};
+use crate::spec::{
     Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
 };
-use crate::keyspace::{AnyValue, Entry, Event};
-use crate::protocol::{Args, Reply};
-use crate::slot::KEY_SLOT_COUNT;
 
 commands! { [Keyspace]
     "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename)

@@ -6,9 +6,9 @@ use std::ops::{Range, RangeInclusive};
 use libm::{asin, cos, hypot, sin};
 use smallvec::SmallVec;
 
-use crate::command::families::geo::grid::{Cell, LATITUDE, LEVEL_MAX, LONGITUDE};
-use crate::command::families::geo::point::{EARTH_RADIUS_METERS, Point};
-use crate::command::families::geo::polygon::Polygon;
+use crate::families::geo::grid::{Cell, LATITUDE, LEVEL_MAX, LONGITUDE};
+use crate::families::geo::point::{EARTH_RADIUS_METERS, Point};
+use crate::families::geo::polygon::Polygon;
 
 /// Half of the equator on the Mercator map.
 const HALF_MAP_METERS: f64 = 20_037_726.37;
@@ -132,8 +132,9 @@ impl Area {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::Dice;
+
     use super::*;
-    use crate::keyspace::Dice;
 
     #[test]
     fn every_place_in_an_area_is_covered_exactly_once() {

@@ -12,6 +12,6 @@ mod search;
 
 pub use search::found_bytes;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[places::commands, search::commands] };

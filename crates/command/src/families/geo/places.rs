@@ -1,14 +1,14 @@
 //! Adding places and reading them by name: GEOADD, GEOPOS, GEOHASH and GEODIST.
 
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-use crate::command::errors::WireError;
-use crate::command::families::geo::point::{Point, Unit};
-use crate::command::families::zset::{AddOptions, add_members, reply_per_member};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{Db, DbMut, commands};
-use crate::keyspace::types::zset::SortedSet;
-use crate::protocol::Reply;
+use crate::errors::WireError;
+use crate::families::geo::point::{Point, Unit};
+use crate::families::zset::{AddOptions, add_members, reply_per_member};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{Db, DbMut, commands};
 
 commands! { [Geo]
     "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd) by_request(2, 2);

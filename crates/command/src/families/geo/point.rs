@@ -1,11 +1,11 @@
 //! Positions and distances on a spherical earth: how they are read, stored as scores, measured and printed.
 
+use kvorum_protocol::{Protocol, Reply};
 use libm::{asin, cos, sin};
 
-use crate::command::errors::{GeoError, WireError};
-use crate::command::families::geo::grid::{Axis, Cell, LATITUDE, LONGITUDE};
-use crate::command::parse::{Argv, Keyword, double_argument};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::{GeoError, WireError};
+use crate::families::geo::grid::{Axis, Cell, LATITUDE, LONGITUDE};
+use crate::parse::{Argv, Keyword, double_argument};
 
 /// The radius that Redis measures with.
 pub const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use libm::{atan2, cos, hypot, sin};
 
-use crate::command::errors::{GeoError, WireError};
-use crate::command::families::geo::point::Point;
-use crate::command::parse::Argv;
+use crate::errors::{GeoError, WireError};
+use crate::families::geo::point::Point;
+use crate::parse::Argv;
 
 /// § A constant, since replicas must agree on the outcome.
 const VERTICES_MAX: usize = 10_000;

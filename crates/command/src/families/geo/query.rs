@@ -1,11 +1,12 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS commands.
 
-use crate::command::errors::{GeoError, WireError};
-use crate::command::families::geo::area::{Area, Shape};
-use crate::command::families::geo::point::{Point, Unit};
-use crate::command::families::geo::polygon::Polygon;
-use crate::command::parse::{Argv, Keyword, parse_double};
-use crate::keyspace::types::zset::SortedSet;
+use kvorum_keyspace::types::zset::SortedSet;
+
+use crate::errors::{GeoError, WireError};
+use crate::families::geo::area::{Area, Shape};
+use crate::families::geo::point::{Point, Unit};
+use crate::families::geo::polygon::Polygon;
+use crate::parse::{Argv, Keyword, parse_double};
 
 /// Which command's arguments these are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,18 +2,18 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_protocol::{Args, Reply};
 use smallvec::SmallVec;
 
-use crate::command::errors::{GeoError, WireError};
-use crate::command::families::geo::point::Point;
-use crate::command::families::geo::polygon::Polygon;
-use crate::command::families::geo::query::{Center, Form, Order, Query, destination_index};
-use crate::command::families::zset::{selection_peak, store_members};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, KeyFind, Peak, Sizing, check_scratch, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::zset::SortedSet;
-use crate::protocol::{Args, Reply};
+use crate::errors::{GeoError, WireError};
+use crate::families::geo::point::Point;
+use crate::families::geo::polygon::Polygon;
+use crate::families::geo::query::{Center, Form, Order, Query, destination_index};
+use crate::families::zset::{selection_peak, store_members};
+use crate::parse::Argv;
+use crate::spec::{Db, DbMut, KeyFind, Peak, Sizing, check_scratch, commands};
 
 commands! { [Geo]
     "geosearch" -7 [Readonly] key(1, Read) long_read(geosearch);
@@ -255,9 +255,10 @@ impl<'a> Search<'a> {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::spec::keys_of;
-    use crate::command::table;
-    use crate::protocol::OwnedArgs;
+    use kvorum_protocol::OwnedArgs;
+
+    use crate::spec::keys_of;
+    use crate::table;
 
     #[test]
     fn the_keys_of_a_request_are_its_source_and_its_last_destination() {

@@ -1,13 +1,14 @@
 //! Setting, reading and removing the expiry of a hash's fields. Each command answers with one integer per field.
 
-use crate::clock::Timestamp;
-use crate::command::errors::{HashError, WireError};
-use crate::command::families::hash::read::find;
-use crate::command::parse::{Argv, ExpireUnit, Keyword, parse_integer};
-use crate::command::spec::{Db, DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{HashError, WireError};
+use crate::families::hash::read::find;
+use crate::parse::{Argv, ExpireUnit, Keyword, parse_integer};
+use crate::spec::{Db, DbMut, commands};
 
 // Changing an expiry copies the field's value, so a write is long if it names more than a few fields.
 commands! { [Hash]

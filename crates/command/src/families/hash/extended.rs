@@ -2,15 +2,16 @@
 
 use std::iter::Take;
 
-use crate::clock::Timestamp;
-use crate::command::errors::{HashError, WireError};
-use crate::command::families::hash::expiry::{expire_time, take_field_count, update_fields};
-use crate::command::families::hash::write::fields_of;
-use crate::command::parse::{Argv, ExpireUnit, Keyword, integer_argument, parse_integer};
-use crate::command::spec::{DbMut, Expiry, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::hash::{Field, Hash};
-use crate::protocol::{REPLY_BYTES_MAX, Reply};
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::hash::{Field, Hash};
+use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{HashError, WireError};
+use crate::families::hash::expiry::{expire_time, take_field_count, update_fields};
+use crate::families::hash::write::fields_of;
+use crate::parse::{Argv, ExpireUnit, Keyword, integer_argument, parse_integer};
+use crate::spec::{DbMut, Expiry, commands};
 
 commands! { [Hash]
     "hgetdel" -5 [Write Fast]         key(1, Take)   counted_write(111, hgetdel, 12) by_request(0, 1);

@@ -7,7 +7,7 @@ mod read;
 mod tests;
 mod write;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -1,11 +1,12 @@
 //! Reading the fields and values of a hash. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, Sample, Scan, commands, reply_element};
-use crate::keyspace::Collection;
-use crate::keyspace::types::hash::{Field, Hash};
-use crate::protocol::Reply;
+use kvorum_keyspace::Collection;
+use kvorum_keyspace::types::hash::{Field, Hash};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Db, Sample, Scan, commands, reply_element};
 
 commands! { [Hash]
     "hget"        3 [Readonly Fast] key(1, Read) long_read(hget);

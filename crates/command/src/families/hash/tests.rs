@@ -1,13 +1,13 @@
 //! What the transcripts cannot show about fields that expire: the difference between the clock and the log's stamp.
 
 use bytes::BytesMut;
+use kvorum_keyspace::{Applied, Bucket, HashSecret, Keyspace, Position, SlotState, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::spec::{OpCode, ReadOutcome, Run};
-use crate::command::{op, plan_expire_due, table};
-use crate::keyspace::{Applied, Bucket, HashSecret, Keyspace, Position, SlotState, Time};
-use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::slot::KeySlot;
+use crate::spec::{OpCode, ReadOutcome, Run};
+use crate::{op, plan_expire_due, table};
 
 const KEY: &[u8] = b"h";
 

@@ -2,12 +2,13 @@
 //!
 //! Setting a field removes its expiry, and incrementing it does not.
 
-use crate::command::errors::{HashError, WireError};
-use crate::command::parse::{Argv, Float80, IntegerText, parse_integer};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::hash::{Field, Hash};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::hash::{Field, Hash};
+use kvorum_protocol::Reply;
+
+use crate::errors::{HashError, WireError};
+use crate::parse::{Argv, Float80, IntegerText, parse_integer};
+use crate::spec::{DbMut, commands};
 
 commands! { [Hash]
     "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2) runs(2, hset_run);

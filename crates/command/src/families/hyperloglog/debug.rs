@@ -1,12 +1,13 @@
 //! PFDEBUG: shows the inside of a sketch.
 
-use crate::command::errors::{HyperLogLogError, WireError};
-use crate::command::families::hyperloglog::sketch::{self, Layout, Sketch};
-use crate::command::families::hyperloglog::sparse;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, Expiry, commands};
-use crate::keyspace::{Event, Value};
-use crate::protocol::{Reply, byte_char};
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::{Reply, byte_char};
+
+use crate::errors::{HyperLogLogError, WireError};
+use crate::families::hyperloglog::sketch::{self, Layout, Sketch};
+use crate::families::hyperloglog::sparse;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, Expiry, commands};
 
 commands! { [HyperLogLog]
     "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug) by_request(1, 1);

@@ -2,7 +2,7 @@
 //!
 //! Three bytes, read as a little-endian number, hold four registers. The first register is in the lowest bits.
 
-use crate::command::families::hyperloglog::registers::{Observation, REGISTER_COUNT, Registers};
+use crate::families::hyperloglog::registers::{Observation, REGISTER_COUNT, Registers};
 
 pub const BODY_BYTES: usize = REGISTER_COUNT / 4 * 3;
 

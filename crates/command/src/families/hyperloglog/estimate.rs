@@ -5,7 +5,7 @@
 
 use std::f64::consts::LN_2;
 
-use crate::command::families::hyperloglog::registers::{REGISTER_COUNT, VALUE_MAX};
+use crate::families::hyperloglog::registers::{REGISTER_COUNT, VALUE_MAX};
 
 /// The number of registers with each value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ mod sparse;
 mod tests;
 mod usage;
 
-use crate::command::spec::Family;
-pub(crate) use sketch::hyperloglog_registers;
+use crate::spec::Family;
+pub use sketch::hyperloglog_registers;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[usage::commands, debug::commands] };

@@ -1,6 +1,6 @@
 //! The registers of a sketch, and the register that an element raises. Hot path.
 
-use crate::keyspace::murmur_hash_64a;
+use kvorum_keyspace::murmur_hash_64a;
 
 /// § Redis's seed. It is a part of the format: another hash would count old elements again.
 const SEED: u64 = 0xADC8_3B19;

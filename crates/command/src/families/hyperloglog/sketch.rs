@@ -7,11 +7,12 @@
 //! Redis would answer with the old estimate. Kvorum uses a cached estimate that Redis has left, but never writes one,
 //! because PFCOUNT is a read here.
 
-use crate::command::errors::HyperLogLogError;
-use crate::command::families::hyperloglog::estimate::Histogram;
-use crate::command::families::hyperloglog::registers::Registers;
-use crate::command::families::hyperloglog::{dense, sparse};
-use crate::keyspace::Value;
+use kvorum_keyspace::Value;
+
+use crate::errors::HyperLogLogError;
+use crate::families::hyperloglog::estimate::Histogram;
+use crate::families::hyperloglog::registers::Registers;
+use crate::families::hyperloglog::{dense, sparse};
 
 pub const HEADER_BYTES: usize = 16;
 /// The offset of the byte that holds [`STALE_BIT`].
@@ -114,6 +115,6 @@ pub fn encode(header: [u8; HEADER_BYTES], layout: Layout, registers: &Registers)
 }
 
 /// What the string has counted, apart from its encoding; `None` if it is no HyperLogLog.
-pub(crate) fn hyperloglog_registers(string: &Value<'_>) -> Option<Box<[u8]>> {
+pub fn hyperloglog_registers(string: &Value<'_>) -> Option<Box<[u8]>> {
     Some(Sketch::of(string).ok()?.registers().ok()?.0)
 }

@@ -9,8 +9,8 @@
 
 use smallvec::SmallVec;
 
-use crate::command::errors::HyperLogLogError;
-use crate::command::families::hyperloglog::registers::{Observation, REGISTER_COUNT, Registers};
+use crate::errors::HyperLogLogError;
+use crate::families::hyperloglog::registers::{Observation, REGISTER_COUNT, Registers};
 
 /// No valid body is longer: two bytes for each register.
 pub const BODY_BYTES_MAX: usize = 2 * REGISTER_COUNT;

@@ -1,10 +1,11 @@
 //! The encodings against plain registers. The transcript and the differential test compare with Redis.
 
+use kvorum_keyspace::{Dice, Value};
+
 use super::estimate::Histogram;
 use super::registers::{Observation, REGISTER_COUNT, Registers};
 use super::sketch::{self, HEADER_BYTES, Layout, STALE_AT, STALE_BIT, Sketch};
 use super::{dense, sparse};
-use crate::keyspace::{Dice, Value};
 
 fn stale_string(layout: Layout) -> Vec<u8> {
     let mut string = sketch::encode(Sketch::EMPTY.header, layout, &Registers::new());

@@ -2,19 +2,19 @@
 
 use std::collections::HashSet;
 
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-use crate::command::errors::WireError;
-use crate::command::families::hyperloglog::estimate::Histogram;
-use crate::command::families::hyperloglog::registers::{Observation, Registers};
-use crate::command::families::hyperloglog::sketch::{
+use crate::errors::WireError;
+use crate::families::hyperloglog::estimate::Histogram;
+use crate::families::hyperloglog::registers::{Observation, Registers};
+use crate::families::hyperloglog::sketch::{
     self, HEADER_BYTES, Layout, SPARSE_BYTES_MAX, STALE_AT, STALE_BIT, Sketch, WORK_BYTES,
 };
-use crate::command::families::hyperloglog::{dense, sparse};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
-use crate::keyspace::{Event, Value};
-use crate::protocol::Reply;
+use crate::families::hyperloglog::{dense, sparse};
+use crate::parse::Argv;
+use crate::spec::{Db, DbMut, Expiry, commands, reply_or_error};
 
 commands! { [HyperLogLog]
     "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_request(1, 1);

@@ -1,16 +1,17 @@
 //! Changing arrays. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::json::{Kind, Node, Text};
+use kvorum_protocol::Reply;
+
 use super::path::{LEGACY_ROOT, Path};
 use super::peak;
 use super::plan::{change_each, parse_value};
 use super::render::{Format, reply_count, reply_optional, reply_results};
 use super::select::Match;
-use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::{Argv, integer_argument, rank_of};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::json::{Kind, Node, Text};
-use crate::protocol::Reply;
+use crate::errors::{JsonError, WireError};
+use crate::parse::{Argv, integer_argument, rank_of};
+use crate::spec::{DbMut, commands};
 
 commands! { [Json]
     "json.arrappend" -4 [Write DenyOom] key(1, Update) path_write(311, json_arrappend) by_keys(peak::of_insertion);

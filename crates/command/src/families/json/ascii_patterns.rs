@@ -8,7 +8,7 @@ use regex_lite::{Regex, RegexBuilder};
 
 use super::patterns::check_length;
 use super::work::Work;
-use crate::command::errors::JsonError;
+use crate::errors::JsonError;
 
 /// A search takes time in proportion to the compiled size, which the crate does not tell. So these limits are tried in
 /// turn, and the first that is enough sets the price.

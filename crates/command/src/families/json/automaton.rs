@@ -15,7 +15,7 @@ use regex_automata::util::look::{Look, LookSet};
 use regex_automata::util::primitives::StateID;
 
 use super::work::Work;
-use crate::command::errors::JsonError;
+use crate::errors::JsonError;
 
 /// Beyond this size the DFA is forgotten, and built again.
 pub(super) const DFA_BYTES_MAX: usize = 4 << 20;

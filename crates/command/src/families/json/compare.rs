@@ -2,9 +2,10 @@
 
 use std::cmp::Ordering;
 
+use kvorum_keyspace::types::json::{Kind, Node};
+
 use super::work::Work;
-use crate::command::errors::JsonError;
-use crate::keyspace::types::json::{Kind, Node};
+use crate::errors::JsonError;
 
 /// `None` unless the two are scalars of one kind.
 pub fn order(left: Node<'_>, right: Node<'_>) -> Option<Ordering> {

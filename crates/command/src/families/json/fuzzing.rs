@@ -1,12 +1,13 @@
 //! The properties that the `json` fuzz target checks.
 
+use kvorum_keyspace::types::json::{Document, Text};
+use kvorum_keyspace::{Collection, HashSecret, MemberHasher, ValueType};
+
 use super::merge::merged;
 use super::path::Path;
 use super::plan::Plan;
 use super::select::select;
 use super::work::Work;
-use crate::keyspace::types::json::{Document, Text};
-use crate::keyspace::{Collection, HashSecret, MemberHasher, ValueType};
 
 /// The input is a path, a line break and JSON, and either may be refused. Canonical text means the same as its source.
 /// The path finds the same values in that text as in a spread document, which stays sound when they are changed.
@@ -43,7 +44,7 @@ fn empty_document() -> Document {
 
 #[test]
 fn paths_and_documents_with_any_byte_left_out_are_read_or_refused() {
-    let input = include_bytes!("../../../../tests/fuzz/corpus/json/filter");
+    let input = include_bytes!("../../../../../tests/fuzz/corpus/json/filter");
     assert_eq!(check_json(input), Some(()));
     let read = (0..input.len()).filter_map(|at| check_json(&[&input[..at], &input[at + 1..]].concat()));
     assert!((1..input.len()).contains(&read.count()));

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_keyspace::types::json::{Node, quote};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
 use super::path::{LEGACY_ROOT, Path};
 use super::render::{Format, Spacing, is_resp3, reply_optional, reply_text};
 use super::select::Found;
 use super::work::{VISIT_BYTES, Work, document, read};
-use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::json::{Node, quote};
-use crate::protocol::Reply;
+use crate::errors::{JsonError, WireError};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{Db, commands};
 
 commands! { [Json]
     "json.get"  -2 [Readonly] key(1, Read) long_read(json_get);

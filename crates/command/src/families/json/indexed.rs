@@ -1,13 +1,13 @@
 //! The values at a path, as a search index takes them and as a search shows them.
 
 use bytes::Bytes;
+use kvorum_keyspace::types::json::{Kind, Node};
+use kvorum_search::{Allowance, JsonValue, Shortage};
 
 use super::path::Path;
 use super::select::{Matches, select};
 use super::work::{VISIT_BYTES, Work};
-use crate::command::errors::JsonError;
-use crate::keyspace::types::json::{Kind, Node};
-use crate::search::{Allowance, JsonValue, Shortage};
+use crate::errors::JsonError;
 
 /// Limit on the work of one path in one document.
 const WORK_BYTES_MAX: usize = 256 << 20;

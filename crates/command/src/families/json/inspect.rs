@@ -3,17 +3,18 @@
 //! With a legacy path they answer for the first match only. Redis's commands differ in what they say if the key or the
 //! match is missing, and each [`Question`] follows its command.
 
+use kvorum_keyspace::types::json::{Kind, Node, Number, Text};
+use kvorum_protocol::Reply;
+
 use super::compare::are_equal;
 use super::path::{LEGACY_ROOT, Path};
 use super::render::{Format, is_resp3, reply_count};
 use super::select::Found;
 use super::work::{VISIT_BYTES, Work, document, read};
-use crate::command::errors::JsonError::{self, Expected, NoKey, NoPath, NoPathOr};
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, integer_argument, rank_of};
-use crate::command::spec::{Db, WORK_PER_BODY_BYTE, commands};
-use crate::keyspace::types::json::{Kind, Node, Number, Text};
-use crate::protocol::Reply;
+use crate::errors::JsonError::{self, Expected, NoKey, NoPath, NoPathOr};
+use crate::errors::WireError;
+use crate::parse::{Argv, integer_argument, rank_of};
+use crate::spec::{Db, WORK_PER_BODY_BYTE, commands};
 
 commands! { [Json]
     "json.type"         -2 [Readonly] key(1, Read) long_read(json_type);

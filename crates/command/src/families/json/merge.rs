@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::json::{Child, Document, Kind, Node, Text};
+use kvorum_protocol::Reply;
+use kvorum_runtime::collections::CollectTree;
+
 use super::path::Path;
 use super::peak;
 use super::plan::{Plan, commit, parse_value, stored};
 use super::select::{Match, select};
 use super::set::{plan_new_member, store_root};
 use super::work::{Work, prepare};
-use crate::collections::CollectTree;
-use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::json::{Child, Document, Kind, Node, Text};
-use crate::protocol::Reply;
+use crate::errors::{JsonError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { [Json]
     "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(peak::of_merge);

@@ -35,7 +35,7 @@ mod set;
 mod tests;
 mod work;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub use indexed::IndexedPath;
 pub use parser::PATH_BYTES_MAX;

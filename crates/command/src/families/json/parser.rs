@@ -12,10 +12,11 @@
 
 use std::cmp::Ordering;
 
+use kvorum_keyspace::types::json::{Text, TextError, quote};
+
 use super::path::{Dialect, Filter, Operand, Operator, Path, Selector, Step};
-use crate::command::errors::JsonError;
-use crate::command::spec::DbMut;
-use crate::keyspace::types::json::{Text, TextError, quote};
+use crate::errors::JsonError;
+use crate::spec::DbMut;
 
 pub const PATH_BYTES_MAX: usize = 16 << 10;
 /// How deeply filters, parentheses and negations may nest.

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
-use crate::command::spec::DbMut;
-use crate::keyspace::types::json::Text;
+use kvorum_keyspace::types::json::Text;
+
+use crate::spec::DbMut;
 
 /// The path of a command that was given none.
 pub const LEGACY_ROOT: &[u8] = b".";

@@ -10,7 +10,7 @@ use regex_syntax::hir::Hir;
 
 use super::automaton::{Automaton, DFA_BYTES_MAX};
 use super::work::Work;
-use crate::command::errors::JsonError;
+use crate::errors::JsonError;
 
 const PATTERN_BYTES_MAX: usize = 1024;
 /// How deeply groups, repetitions, alternatives and sequences may nest. The compiler recurses that far.
@@ -98,8 +98,9 @@ fn compile(hir: &Hir, work: &mut Work) -> Result<(NFA, usize), JsonError> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::Dice;
+
     use super::*;
-    use crate::keyspace::Dice;
 
     const ALL: usize = 512 << 20;
 

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::types::json::{
+    CHILD_TEXT_BYTES_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Footprint, Kind, Node, STORED_PER_TEXT_BYTE,
+};
+
 use super::path::{Dialect, LEGACY_ROOT, Path};
 use super::select::{MATCH_COUNT_MAX, Match, select};
 use super::work::{Work, may_search};
-use crate::command::parse::{Argv, parse_integer, rank_of};
-use crate::command::spec::{Peak, Precision, Size, Sizing, UNBOUNDED};
-use crate::keyspace::types::json::{
-    CHILD_TEXT_BYTES_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Footprint, Kind, Node, STORED_PER_TEXT_BYTE,
-};
+use crate::parse::{Argv, parse_integer, rank_of};
+use crate::spec::{Peak, Precision, Size, Sizing, UNBOUNDED};
 
 /// A match in the lists of two steps of its path, its change and its result. The lists may have doubled.
 const MATCH_BYTES: u64 = 512;

@@ -6,15 +6,15 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::json::{Change, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Node, Text, TextError};
 use smallvec::SmallVec;
 
 use super::path::Path;
 use super::select::{Location, Match, select};
 use super::work::{Work, prepare};
-use crate::command::errors::{JsonError, WireError};
-use crate::command::spec::{DbMut, WORK_PER_BODY_BYTE};
-use crate::keyspace::Event;
-use crate::keyspace::types::json::{Change, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Node, Text, TextError};
+use crate::errors::{JsonError, WireError};
+use crate::spec::{DbMut, WORK_PER_BODY_BYTE};
 
 /// What making a change costs beside its bytes.
 const CHANGE_WORK_BYTES: usize = 256;

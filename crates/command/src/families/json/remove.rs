@@ -1,16 +1,17 @@
 //! JSON.DEL and JSON.CLEAR. Their options KEEPKEY and SCALARS select what Valkey does, for replaying its writes.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::json::{Kind, Text};
+use kvorum_protocol::Reply;
+
 use super::path::{LEGACY_ROOT, Path};
 use super::peak;
 use super::plan::{change, stored};
 use super::render::reply_count;
 use super::select::{Matches, select};
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::json::{Kind, Text};
-use crate::protocol::Reply;
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { [Json]
     "json.del"    -2 [Write] key(1, Shrink) path_write(303, json_del) by_keys(peak::of_removal);

@@ -1,11 +1,12 @@
 //! JSON values as replies. Hot path.
 
+use kvorum_keyspace::types::json::{Kind, Node, Number, string_len};
+use kvorum_protocol::{Protocol, Reply};
+
 use super::path::Path;
 use super::work::Work;
-use crate::command::errors::JsonError;
-use crate::command::parse::Keyword;
-use crate::keyspace::types::json::{Kind, Node, Number, string_len};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::JsonError;
+use crate::parse::Keyword;
 
 /// The values of the FORMAT option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,15 +1,16 @@
 //! Changing numbers, booleans and strings. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::json::{Kind, Number, Text, quote};
+use kvorum_protocol::Reply;
+
 use super::path::{LEGACY_ROOT, Path};
 use super::peak;
 use super::plan::{change_each, parse_value};
 use super::render::{is_resp3, reply_count, reply_number, reply_optional, reply_results};
-use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::json::{Kind, Number, Text, quote};
-use crate::protocol::Reply;
+use crate::errors::{JsonError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { [Json]
     "json.numincrby"  4 [Write]         key(1, Update) path_write(306, json_numincrby) by_keys(peak::of_scalar);

@@ -1,5 +1,6 @@
 //! Finds the values that a path matches, in the order of RFC 9535. Hot path.
 
+use kvorum_keyspace::types::json::{Kind, Node};
 use smallvec::{SmallVec, smallvec};
 
 use super::ascii_patterns::AsciiPatterns;
@@ -7,9 +8,8 @@ use super::compare::{are_equal, order};
 use super::path::{Dialect, Filter, Operand, Operator, Selector, Step};
 use super::patterns::Patterns;
 use super::work::{VISIT_BYTES, Work};
-use crate::command::errors::JsonError;
-use crate::command::parse::rank_of;
-use crate::keyspace::types::json::{Kind, Node};
+use crate::errors::JsonError;
+use crate::parse::rank_of;
 
 /// The most values that one step of a path may match.
 pub(super) const MATCH_COUNT_MAX: usize = 1 << 20;

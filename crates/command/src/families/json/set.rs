@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_keyspace::types::json::{Document, Kind, Node, Text};
+use kvorum_keyspace::{AnyValue, Event, ValueType};
+use kvorum_protocol::Reply;
+
 use super::path::{Dialect, Path, Selector};
 use super::peak;
 use super::plan::{Plan, change, commit, parse_value, stored};
 use super::select::{Location, Match, select};
 use super::work::{VISIT_BYTES, Work, prepare};
-use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, Expiry, WORK_PER_BODY_BYTE, commands};
-use crate::keyspace::types::json::{Document, Kind, Node, Text};
-use crate::keyspace::{AnyValue, Event, ValueType};
-use crate::protocol::Reply;
+use crate::errors::{JsonError, WireError};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, Expiry, WORK_PER_BODY_BYTE, commands};
 
 commands! { [Json]
     "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set) by_keys(peak::of_set);

@@ -1,15 +1,15 @@
 //! What writes do at each feature level. `tests/transcripts/json.txt` has the replies of the current one.
 
 use bytes::BytesMut;
+use kvorum_keyspace::types::json::Document;
+use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::op::{self, EntryFacts};
-use crate::command::spec::Db;
-use crate::command::table;
-use crate::keyspace::types::json::Document;
-use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
-use crate::protocol::{OwnedArgs, Protocol, Reply};
-use crate::slot::KeySlot;
+use crate::op::{self, EntryFacts};
+use crate::spec::Db;
+use crate::table;
 
 /// Applies `line` to a document under the key `k`. Returns the error, or else the document.
 fn outcome(level: u16, document: &str, line: &str) -> String {

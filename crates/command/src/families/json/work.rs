@@ -8,11 +8,12 @@
 
 use std::sync::Arc;
 
+use kvorum_keyspace::types::json::{DOCUMENT_BYTES_MAX, Document, Node};
+use kvorum_protocol::{Reply, ReplyMeter};
+
 use super::patterns::Patterns;
-use crate::command::errors::{JsonError, WireError};
-use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX};
-use crate::keyspace::types::json::{DOCUMENT_BYTES_MAX, Document, Node};
-use crate::protocol::{Reply, ReplyMeter};
+use crate::errors::{JsonError, WireError};
+use crate::spec::{Db, DbMut, LOCKED_BYTES_MAX};
 
 const WORK_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX;
 /// What looking at a value costs beside its bytes.

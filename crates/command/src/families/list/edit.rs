@@ -1,12 +1,13 @@
 //! Writes to one list that return no elements: the pushes, LSET, LINSERT, LREM and LTRIM. Hot path.
 
-use crate::command::errors::{ListError, WireError};
-use crate::command::families::list::ends::{parse_signed_count, push_event};
-use crate::command::parse::{Argv, Keyword, Ranks, rank_of};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::list::{End, List};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_protocol::Reply;
+
+use crate::errors::{ListError, WireError};
+use crate::families::list::ends::{parse_signed_count, push_event};
+use crate::parse::{Argv, Keyword, Ranks, rank_of};
+use crate::spec::{DbMut, commands};
 
 commands! { [List]
     "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush) by_request(1, 1) runs(1, lpush_run);

@@ -1,9 +1,10 @@
 //! The ways in which requests and events name an end of a list.
 
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, Keyword};
-use crate::keyspace::Event;
-use crate::keyspace::types::list::End;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::list::End;
+
+use crate::errors::WireError;
+use crate::parse::{Argv, Keyword};
 
 /// `word` is in lower case.
 pub fn end_of(word: &[u8]) -> Option<End> {

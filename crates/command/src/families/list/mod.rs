@@ -6,7 +6,7 @@ mod moves;
 mod pop;
 mod read;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

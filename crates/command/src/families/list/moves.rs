@@ -1,12 +1,13 @@
 //! Moving one element from a list to another: LMOVE, RPOPLPUSH and their blocking forms. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::families::list::ends::{parse_end, pop_event, push_event};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, Wait, commands};
-use crate::keyspace::ValueType;
-use crate::keyspace::types::list::{End, List};
-use crate::protocol::Reply;
+use kvorum_keyspace::ValueType;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::list::ends::{parse_end, pop_event, push_event};
+use crate::parse::Argv;
+use crate::spec::{DbMut, Wait, commands};
 
 commands! { [List]
     "lmove" 5 [Write DenyOom] key(1, Take) key(2, Grow) write(154, lmove) by_element();

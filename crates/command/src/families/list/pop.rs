@@ -1,12 +1,13 @@
 //! Taking elements from an end of a list: LPOP, RPOP, LMPOP and their blocking forms. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::families::list::ends::{end_of, pop_event};
-use crate::command::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
-use crate::command::spec::{DbMut, Wait, commands};
-use crate::keyspace::ValueType;
-use crate::keyspace::types::list::{End, List};
-use crate::protocol::Reply;
+use kvorum_keyspace::ValueType;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::list::ends::{end_of, pop_event};
+use crate::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
+use crate::spec::{DbMut, Wait, commands};
 
 // The multi-pops are long writes once they have enough arguments to hold a COUNT.
 commands! { [List]

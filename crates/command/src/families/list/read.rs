@@ -1,11 +1,12 @@
 //! Reading a list: LLEN, LINDEX, LRANGE and LPOS. Hot path.
 
-use crate::command::errors::{ListError, WireError};
-use crate::command::families::list::ends::parse_signed_count;
-use crate::command::parse::{Argv, Ranks, count_from, rank_of};
-use crate::command::spec::{Db, check_reply_size, commands};
-use crate::keyspace::types::list::{End, List};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_protocol::Reply;
+
+use crate::errors::{ListError, WireError};
+use crate::families::list::ends::parse_signed_count;
+use crate::parse::{Argv, Ranks, count_from, rank_of};
+use crate::spec::{Db, check_reply_size, commands};
 
 commands! { [List]
     "llen" 2 [Readonly Fast] key(1, Peek) read(llen);

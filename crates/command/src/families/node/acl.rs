@@ -1,7 +1,7 @@
 //! ACL and its subcommands.
 
-use crate::command::spec::AclCommand::*;
-use crate::command::spec::commands;
+use crate::spec::AclCommand::*;
+use crate::spec::commands;
 
 commands! { []
     "acl"         -2 [];

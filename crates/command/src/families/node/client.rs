@@ -1,7 +1,7 @@
 //! CLIENT and its subcommands.
 
-use crate::command::spec::ClientCommand::*;
-use crate::command::spec::commands;
+use crate::spec::ClientCommand::*;
+use crate::spec::commands;
 
 commands! { [Connection]
     "client"                     -2 [];

@@ -1,10 +1,10 @@
 //! CLUSTER and its subcommands.
 
-use crate::command::spec::ClusterChange::*;
-use crate::command::spec::ClusterCommand::*;
-use crate::command::spec::ClusterMigration::*;
-use crate::command::spec::ClusterSlots::*;
-use crate::command::spec::commands;
+use crate::spec::ClusterChange::*;
+use crate::spec::ClusterCommand::*;
+use crate::spec::ClusterMigration::*;
+use crate::spec::ClusterSlots::*;
+use crate::spec::commands;
 
 commands! { []
     "cluster"                       -2 [];

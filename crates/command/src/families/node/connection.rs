@@ -1,7 +1,7 @@
 //! Commands with which a client sets up its connection and learns what the server offers.
 
-use crate::command::spec::CommandCommand::{All, Count, Docs, Getkeys, Getkeysandflags, Info, List};
-use crate::command::spec::commands;
+use crate::spec::CommandCommand::{All, Count, Docs, Getkeys, Getkeysandflags, Info, List};
+use crate::spec::commands;
 
 commands! { [Connection]
     "ping"      -1 [Fast] tips(ToAllLeaders AllOk) node(Ping);

@@ -1,6 +1,6 @@
 //! Commands over all keys of the groups that a node leads.
 
-use crate::command::spec::commands;
+use crate::spec::commands;
 
 commands! { [Keyspace]
     "keys"       2 [Readonly]      acl(Dangerous) tips(ToAllLeaders Unordered) node(Keys);

@@ -12,7 +12,7 @@ mod search;
 mod server;
 mod transaction;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -1,7 +1,7 @@
 //! MONITOR, SLOWLOG, LATENCY and HOTKEYS.
 
-use crate::command::spec::LatencyCommand::{Doctor, Graph, Histogram, History, Latest, Reset};
-use crate::command::spec::{HotKeysCommand, SlowlogCommand, commands};
+use crate::spec::LatencyCommand::{Doctor, Graph, Histogram, History, Latest, Reset};
+use crate::spec::{HotKeysCommand, SlowlogCommand, commands};
 
 commands! { []
     "monitor" 1 [Admin Noscript Loading Stale] node(Monitor);

@@ -1,7 +1,7 @@
 //! Publish/subscribe.
 
-use crate::command::spec::PubsubCommand::{Channels, Numpat, Numsub, Subscribe, Unsubscribe};
-use crate::command::spec::{ChannelKind, SubscriptionKind, commands};
+use crate::spec::PubsubCommand::{Channels, Numpat, Numsub, Subscribe, Unsubscribe};
+use crate::spec::{ChannelKind, SubscriptionKind, commands};
 
 commands! { []
     "publish"       3 [Pubsub Loading Stale Fast] node(Publish(ChannelKind::Plain));

@@ -1,6 +1,6 @@
 //! SCRIPT and FUNCTION.
 
-use crate::command::spec::{FunctionCommand, ScriptCommand, commands};
+use crate::spec::{FunctionCommand, ScriptCommand, commands};
 
 commands! { [Scripting]
     "script"        -2 [];

@@ -1,6 +1,6 @@
 //! FT.*. None of these commands names a key, so clients send them to any node.
 
-use crate::command::spec::{SearchCommand, commands};
+use crate::spec::{SearchCommand, commands};
 
 commands! { [Search]
     "ft.search"      -3 [Readonly Noscript] acl(Read) node(Search(SearchCommand::Search));

@@ -1,8 +1,8 @@
 //! Commands that inspect, configure and stop a node.
 
-use crate::command::spec::ConfigCommand::{Get, Resetstat, Rewrite, Set};
-use crate::command::spec::MemoryCommand::{Doctor, MallocStats, Purge, Stats};
-use crate::command::spec::commands;
+use crate::spec::ConfigCommand::{Get, Resetstat, Rewrite, Set};
+use crate::spec::MemoryCommand::{Doctor, MallocStats, Purge, Stats};
+use crate::spec::commands;
 
 commands! { []
     "info"     -1 [Loading Stale] acl(Dangerous) tips(Varies ToAllLeaders SpecialMerge) node(Info);

@@ -1,10 +1,10 @@
 //! Transactions, and the commands that run scripts and functions.
 
-use crate::command::errors::{EvalError, WireError};
-use crate::command::parse::{Argv, integer_argument, parse_integer};
-use crate::command::spec::ScriptSource::{Function, Sha, Text};
-use crate::command::spec::TransactionCommand::{Discard, Exec, Multi};
-use crate::command::spec::commands;
+use crate::errors::{EvalError, WireError};
+use crate::parse::{Argv, integer_argument, parse_integer};
+use crate::spec::ScriptSource::{Function, Sha, Text};
+use crate::spec::TransactionCommand::{Discard, Exec, Multi};
+use crate::spec::commands;
 
 commands! { []
     "multi"    1 [Noscript Loading Stale Fast AllowBusy] acl(Transaction) node(Transaction(Multi));

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::collections::CollectTree;
-use crate::command::errors::WireError;
-use crate::command::families::set::read::reply_members;
-use crate::command::families::zset::{SetOperation, measure_operation};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, DbMut, EDIT_COPY_BYTES, Peak, Size, Sizing, check_scratch, commands};
-use crate::keyspace::types::set::{Member, Set};
-use crate::keyspace::{Collection, Event};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::set::{Member, Set};
+use kvorum_keyspace::{Collection, Event};
+use kvorum_protocol::Reply;
+use kvorum_runtime::collections::CollectTree;
+
+use crate::errors::WireError;
+use crate::families::set::read::reply_members;
+use crate::families::zset::{SetOperation, measure_operation};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Db, DbMut, EDIT_COPY_BYTES, Peak, Size, Sizing, check_scratch, commands};
 
 commands! { [Set]
     "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sinter);

@@ -4,7 +4,7 @@ mod algebra;
 mod read;
 mod write;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family =
     Family { docs: include_str!("docs.txt"), blocks: &[read::commands, write::commands, algebra::commands] };

@@ -1,10 +1,11 @@
 //! Reading one set. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, Sample, Scan, commands, reply_element};
-use crate::keyspace::types::set::Set;
-use crate::protocol::Reply;
+use kvorum_keyspace::types::set::Set;
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Db, Sample, Scan, commands, reply_element};
 
 commands! { [Set]
     "scard"        2 [Readonly Fast] key(1, Peek) read(scard);

@@ -1,11 +1,12 @@
 //! Adding, removing and moving the members of a set. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::types::set::Set;
-use crate::keyspace::{Dice, Event};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::set::Set;
+use kvorum_keyspace::{Dice, Event};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{DbMut, commands};
 
 commands! { [Set]
     "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2) runs(1, sadd_run);

@@ -12,6 +12,6 @@ mod view;
 
 pub use request::lookup_option;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[run::commands] };

@@ -6,9 +6,9 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::command::errors::{SortError, WireError};
-use crate::command::families::sort::texts::Texts;
-use crate::command::parse::{parse_double, parse_lax_double};
+use crate::errors::{SortError, WireError};
+use crate::families::sort::texts::Texts;
+use crate::parse::{parse_double, parse_lax_double};
 
 /// The options ALPHA, DESC and LIMIT.
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,11 @@
 //! The patterns of BY and GET, which say where to find a value for each element.
 
-use crate::command::errors::{SortError, WireError};
-use crate::command::families::sort::texts::Texts;
-use crate::command::families::sort::view::View;
-use crate::keyspace::Place;
-use crate::slot::{KeySlot, Spread};
+use kvorum_keyspace::Place;
+use kvorum_protocol::slot::{KeySlot, Spread};
+
+use crate::errors::{SortError, WireError};
+use crate::families::sort::texts::Texts;
+use crate::families::sort::view::View;
 
 /// The most bytes of keys and values that BY, and that all GETs together, look up. Patterns can ask for far more than
 /// is stored. § A constant, since replicas must agree on the outcome.

@@ -1,13 +1,14 @@
 //! The bound of the memory of SORT.
 
-use crate::command::families::sort::pattern::{LOOKED_UP_BYTES_MAX, Pattern};
-use crate::command::families::sort::request::{Request, Sorting, Store};
-use crate::command::families::sort::run::Source;
-use crate::command::parse::Argv;
-use crate::command::spec::{Peak, Size, Sizing};
-use crate::keyspace::types::hash::Hash;
-use crate::keyspace::types::list::End;
-use crate::keyspace::types::set::Set;
+use kvorum_keyspace::types::hash::Hash;
+use kvorum_keyspace::types::list::End;
+use kvorum_keyspace::types::set::Set;
+
+use crate::families::sort::pattern::{LOOKED_UP_BYTES_MAX, Pattern};
+use crate::families::sort::request::{Request, Sorting, Store};
+use crate::families::sort::run::Source;
+use crate::parse::Argv;
+use crate::spec::{Peak, Size, Sizing};
 
 /// What `Texts` needs for each text, and what sorting needs for each element.
 const TEXT_BYTES: u64 = 9;

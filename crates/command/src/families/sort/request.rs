@@ -3,12 +3,13 @@
 //! § The command, the search for its STORE key and the check of its patterns read a request through one function,
 //! [`next_option`]. They must agree on which word is what, or the command would touch a key whose bucket is not locked.
 
-use crate::command::errors::{SortError, WireError};
-use crate::command::families::sort::order::Order;
-use crate::command::families::sort::pattern::Pattern;
-use crate::command::parse::{Argv, integer_argument};
-use crate::protocol::Args;
-use crate::slot::KeySlot;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::KeySlot;
+
+use crate::errors::{SortError, WireError};
+use crate::families::sort::order::Order;
+use crate::families::sort::pattern::Pattern;
+use crate::parse::{Argv, integer_argument};
 
 #[derive(Debug)]
 pub struct Request<'a> {
@@ -140,8 +141,9 @@ fn next_option<'a>(args: &mut Argv<'a>) -> Option<SortOption<'a>> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     #[test]
     fn routing_finds_the_destination_that_the_command_writes() {

@@ -2,20 +2,21 @@
 
 use std::ops::Range;
 
-use crate::command::errors::WireError;
-use crate::command::families::sort::order::{Order, Unsorted};
-use crate::command::families::sort::pattern::{LOOKUP_WORK_BYTES, look_up};
-use crate::command::families::sort::peak::sort_peak;
-use crate::command::families::sort::request::{Request, Sorting, Store, check_patterns, destination_index};
-use crate::command::families::sort::texts::Texts;
-use crate::command::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View, WORKER_WORK_BYTES_MAX};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands, reply_or_error};
-use crate::keyspace::types::list::{End, List};
-use crate::keyspace::types::set::Set;
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{Collection, Event, ValueType};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::list::{End, List};
+use kvorum_keyspace::types::set::Set;
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_keyspace::{Collection, Event, ValueType};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::sort::order::{Order, Unsorted};
+use crate::families::sort::pattern::{LOOKUP_WORK_BYTES, look_up};
+use crate::families::sort::peak::sort_peak;
+use crate::families::sort::request::{Request, Sorting, Store, check_patterns, destination_index};
+use crate::families::sort::texts::Texts;
+use crate::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View, WORKER_WORK_BYTES_MAX};
+use crate::parse::Argv;
+use crate::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands, reply_or_error};
 
 commands! { [Set SortedSet List Dangerous]
     "sort" -2 [Write DenyOom] key(1, Read)

@@ -1,7 +1,7 @@
 //! A sequence of byte strings in one buffer, so that sorting allocates nothing per element.
 
-use crate::keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Place, Urgency};
-use crate::protocol::Reply;
+use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Place, Urgency};
+use kvorum_protocol::Reply;
 
 /// Handling a text takes about as long as copying this many bytes, beside the text's own.
 const TEXT_WORK_BYTES: usize = 64;

@@ -1,11 +1,12 @@
 //! What sorting needs of the data, so that one function serves the write SORT and the read SORT_RO.
 
-use crate::clock::Timestamp;
-use crate::command::errors::{SortError, WireError};
-use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX, check_scratch};
-use crate::keyspace::Entry;
-use crate::keyspace::types::hash::Hash;
-use crate::protocol::Reply;
+use kvorum_keyspace::Entry;
+use kvorum_keyspace::types::hash::Hash;
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{SortError, WireError};
+use crate::spec::{Db, DbMut, LOCKED_BYTES_MAX, check_scratch};
 
 /// § The most work of a SORT_RO whose patterns form keys. A read cannot release its locks between two lookups, and the
 /// group's writes wait for those locks.

@@ -1,15 +1,16 @@
 //! Adding entries, and setting a stream's figures. Hot path.
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::idempotence::{Producer, note_repeat, record};
-use crate::command::families::stream::ids::{NewId, parse_id, reply_id};
-use crate::command::families::stream::trim::Trim;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::idempotence::{Producer, note_repeat, record};
+use crate::families::stream::ids::{NewId, parse_id, reply_id};
+use crate::families::stream::trim::Trim;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd) by_request(3, 2);

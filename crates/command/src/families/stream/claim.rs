@@ -1,15 +1,16 @@
 //! Giving pending entries to another consumer: XCLAIM and XAUTOCLAIM.
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_id, parse_start, reply_id};
-use crate::command::families::stream::peak::xautoclaim_peak;
-use crate::command::families::stream::pending::{DeliveryAdder, delivery_adder, no_key_or_group};
-use crate::command::families::stream::read_group::{GroupChanges, reply_entries_by_id};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, StreamId};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_id, parse_start, reply_id};
+use crate::families::stream::peak::xautoclaim_peak;
+use crate::families::stream::pending::{DeliveryAdder, delivery_adder, no_key_or_group};
+use crate::families::stream::read_group::{GroupChanges, reply_entries_by_id};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim) by_request(3, 2);

@@ -2,14 +2,15 @@
 
 use std::iter::Take;
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_id, take_id_words};
-use crate::command::families::stream::range::LOOKUP_WORK_BYTES;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{Figures, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{Figures, Stream, StreamId};
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_id, take_id_words};
+use crate::families::stream::range::LOOKUP_WORK_BYTES;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xdel"    -3 [Write Fast] key(1, Shrink) write(231, xdel) by_request(0, 1);

@@ -1,14 +1,15 @@
 //! XGROUP's subcommands.
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_id, parse_id_or_extreme};
-use crate::command::families::stream::peak::setid_peak;
-use crate::command::families::stream::range::ITEM_WORK_BYTES;
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_id, parse_id_or_extreme};
+use crate::families::stream::peak::setid_peak;
+use crate::families::stream::range::ITEM_WORK_BYTES;
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xgroup"               -2 [];

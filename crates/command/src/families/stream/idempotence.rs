@@ -2,17 +2,17 @@
 
 use std::borrow::Cow;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{Idempotence, Receipt, Stream, StreamId};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::parse_id;
-use crate::command::families::stream::range::LOOKUP_WORK_BYTES;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{Idempotence, Receipt, Stream, StreamId};
-use crate::protocol::Reply;
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::parse_id;
+use crate::families::stream::range::LOOKUP_WORK_BYTES;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xcfgset"    -2 [Write Fast]         key(1, Edit) long_write(356, xcfgset) by_request(1, 1);

@@ -3,10 +3,11 @@
 use std::io::Write;
 use std::iter::Take;
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::parse::{Argv, count_from, parse_integer};
-use crate::keyspace::types::stream::StreamId;
-use crate::protocol::Reply;
+use kvorum_keyspace::types::stream::StreamId;
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::parse::{Argv, count_from, parse_integer};
 
 /// Redis reads no longer id, even if it is padded with zeros.
 const ID_WORD_BYTES_MAX: usize = 127;

@@ -2,17 +2,18 @@
 //!
 //! Some clients fail on a field that Redis 7.4 lacks, so Redis 8's fields appear only where their feature is in use.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::stream::group::existing_group;
-use crate::command::families::stream::ids::reply_id;
-use crate::command::families::stream::range::{LOOKUP_WORK_BYTES, announce_item, read_entries, reply_entry};
-use crate::command::families::stream::read::count_or_all;
-use crate::command::families::stream::trim::NODE_ENTRIES;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::stream::{ConsumerGroup, Extent, Idempotence, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::stream::{ConsumerGroup, Extent, Idempotence, Stream, StreamId};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::families::stream::group::existing_group;
+use crate::families::stream::ids::reply_id;
+use crate::families::stream::range::{LOOKUP_WORK_BYTES, announce_item, read_entries, reply_entry};
+use crate::families::stream::read::count_or_all;
+use crate::families::stream::trim::NODE_ENTRIES;
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { [Stream]
     "xinfo"          -2 [];

@@ -15,7 +15,7 @@ mod read_group;
 mod release;
 mod trim;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -1,10 +1,11 @@
 //! Bounds of the memory of the commands that deliver many entries to a consumer group.
 
-use crate::clock::Timestamp;
-use crate::command::families::stream::read::{ReadRequest, Reader};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Peak, Size, Sizing};
-use crate::keyspace::types::stream::{Stream, StreamId};
+use kvorum_keyspace::types::stream::{Stream, StreamId};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::families::stream::read::{ReadRequest, Reader};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Peak, Size, Sizing};
 
 /// A pending entry in the group's list, its owner's list and the idle queue; and in the idle queue alone.
 const PENDING_BYTES: u64 = 160;

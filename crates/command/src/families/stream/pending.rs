@@ -1,13 +1,14 @@
 //! Acknowledging and listing pending entries.
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_end, parse_id, parse_start, reply_id};
-use crate::command::families::stream::range::{ITEM_WORK_BYTES, announce_item};
-use crate::command::parse::{Argv, IntegerText};
-use crate::command::spec::{Db, DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_end, parse_id, parse_start, reply_id};
+use crate::families::stream::range::{ITEM_WORK_BYTES, announce_item};
+use crate::parse::{Argv, IntegerText};
+use crate::spec::{Db, DbMut, commands};
 
 commands! { [Stream]
     "xack"     -4 [Write Fast] key(1, Edit) write(240, xack) by_request(0, 1);

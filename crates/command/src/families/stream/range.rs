@@ -1,11 +1,12 @@
 //! Reading entries by id, and the form of entries in every reply. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::families::stream::ids::{parse_end, parse_start, reply_id};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, check_reply_size, commands};
-use crate::keyspace::types::stream::{Stream, StreamEntry};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::stream::{Stream, StreamEntry};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::stream::ids::{parse_end, parse_start, reply_id};
+use crate::parse::Argv;
+use crate::spec::{Db, check_reply_size, commands};
 
 commands! { [Stream]
     "xlen"       2 [Readonly Fast] key(1, Peek) read(xlen);

@@ -3,16 +3,16 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use kvorum_keyspace::ValueType;
+use kvorum_keyspace::types::stream::{Stream, StreamId};
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::parse_id;
-use crate::command::families::stream::range::read_entries;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, KeyFind, Wait, commands};
-use crate::keyspace::ValueType;
-use crate::keyspace::types::stream::{Stream, StreamId};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::parse_id;
+use crate::families::stream::range::read_entries;
+use crate::parse::Argv;
+use crate::spec::{Db, KeyFind, Wait, commands};
 
 commands! { [Stream]
     "xread" -4 [Readonly Blocking] keyword_keys("STREAMS", 1, FIRST_HALF, Read, check_keys) long_read(xread);

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use kvorum_keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, StreamId};
+use kvorum_keyspace::{AnyValue, Event};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_id, reply_id};
-use crate::command::families::stream::peak::xreadgroup_peak;
-use crate::command::families::stream::pending::{DeliveryAdder, delivery_adder};
-use crate::command::families::stream::range::{LOOKUP_WORK_BYTES, reply_entry, reply_entry_with};
-use crate::command::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
-use crate::command::families::stream::release::idle_queue_work_bytes;
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, Expiry, Wait, commands};
-use crate::keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, StreamId};
-use crate::keyspace::{AnyValue, Event};
-use crate::protocol::{Args, Reply};
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_id, reply_id};
+use crate::families::stream::peak::xreadgroup_peak;
+use crate::families::stream::pending::{DeliveryAdder, delivery_adder};
+use crate::families::stream::range::{LOOKUP_WORK_BYTES, reply_entry, reply_entry_with};
+use crate::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
+use crate::families::stream::release::idle_queue_work_bytes;
+use crate::parse::Argv;
+use crate::spec::{DbMut, Expiry, Wait, commands};
 
 commands! { [Stream]
     "xreadgroup" -7 [Write Blocking]

@@ -1,15 +1,16 @@
 //! XNACK: a consumer gives pending entries back, so that another can claim them at once.
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::ids::{parse_id, take_id_words};
-use crate::command::families::stream::peak::xnack_peak;
-use crate::command::families::stream::pending::no_key_or_group;
-use crate::command::families::stream::range::LOOKUP_WORK_BYTES;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::ids::{parse_id, take_id_words};
+use crate::families::stream::peak::xnack_peak;
+use crate::families::stream::pending::no_key_or_group;
+use crate::families::stream::range::LOOKUP_WORK_BYTES;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_peak);

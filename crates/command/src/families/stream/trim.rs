@@ -4,14 +4,15 @@
 //! alone: it removes all entries, or so many that the entries ever removed make whole hundreds. With DELREF or
 //! ACKED, `~` only brings the limit.
 
-use crate::command::errors::{StreamError, WireError};
-use crate::command::families::stream::delete::References;
-use crate::command::families::stream::ids::parse_id;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::stream::{Stream, StreamId};
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::stream::{Stream, StreamId};
+use kvorum_protocol::Reply;
+
+use crate::errors::{StreamError, WireError};
+use crate::families::stream::delete::References;
+use crate::families::stream::ids::parse_id;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3) by_request(0, 1);
@@ -183,9 +184,10 @@ fn xtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::types::stream::Figures;
+    use kvorum_keyspace::{Collection, HashSecret, MemberHasher, ValueType};
+
     use super::*;
-    use crate::keyspace::types::stream::Figures;
-    use crate::keyspace::{Collection, HashSecret, MemberHasher, ValueType};
 
     #[test]
     fn approximate_trimming_removes_whole_hundreds_within_its_limit() {

@@ -1,13 +1,14 @@
 //! Reading strings: GET, MGET, STRLEN and GETRANGE; and GETDEL.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{
+use kvorum_keyspace::{Bucket, Entry, Lookup, Time};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{
     Apply, ColdRead, DamagedBody, Db, OpReader, OpWriter, ReadOutcome, commands, refuse, reply_range, reply_value,
 };
-use crate::keyspace::{Bucket, Entry, Lookup, Time};
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 
 commands! { [String]
     "get"       2 [Readonly Fast] key(1, Read) raw_read(read_get);

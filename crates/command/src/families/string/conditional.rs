@@ -2,14 +2,14 @@
 //! IFDEQ and IFDNE compare.
 
 use bytes::Bytes;
+use kvorum_keyspace::{SharedValue, Value};
+use kvorum_protocol::{Args, Reply};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::command::errors::{StringError, WireError};
-use crate::command::families::string::options::{Comparison, Form, GET, Options};
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{Access, Db, DbMut, OpCode, commands, reply_value};
-use crate::keyspace::{SharedValue, Value};
-use crate::protocol::{Args, Reply};
+use crate::errors::{StringError, WireError};
+use crate::families::string::options::{Comparison, Form, GET, Options};
+use crate::parse::{Argv, Keyword};
+use crate::spec::{Access, Db, DbMut, OpCode, commands, reply_value};
 
 commands! { [String]
     "delifeq" 3 [Write Fast]    key(1, Delete) write(35, delifeq) by_request(0, 1);

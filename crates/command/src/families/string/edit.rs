@@ -1,13 +1,14 @@
 //! Changing a string in place: APPEND and SETRANGE.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::{Argv, integer_argument};
-use crate::command::spec::{
+use kvorum_keyspace::{Event, Keyspace, PIECE_BYTES, Patch, Value};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::{Argv, integer_argument};
+use crate::spec::{
     Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, Peak, STRING_BYTES_MAX, Sizing, commands, refuse,
 };
-use crate::keyspace::{Event, Keyspace, PIECE_BYTES, Patch, Value};
-use crate::protocol::{Args, Reply};
 
 commands! { [String]
     "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_peak);

@@ -1,10 +1,11 @@
 //! INCREX: a counter with bounds and an expiry, as a rate limiter needs it.
 
-use crate::command::errors::{StringError, WireError};
-use crate::command::parse::{Argv, ExpireUnit, Float80, parse_integer};
-use crate::command::spec::{DbMut, Expiry, commands};
-use crate::keyspace::{Event, Value};
-use crate::protocol::{Protocol, Reply};
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::errors::{StringError, WireError};
+use crate::parse::{Argv, ExpireUnit, Float80, parse_integer};
+use crate::spec::{DbMut, Expiry, commands};
 
 commands! { [String]
     "increx" -2 [Write DenyOom Fast] key(1, Update) write(352, increx) by_request(1, 1);

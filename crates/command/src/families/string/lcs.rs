@@ -3,12 +3,12 @@
 //! Time and memory grow with the product of the lengths, so nothing is computed under the bucket's lock.
 
 use bytes::Bytes;
+use kvorum_keyspace::Value;
+use kvorum_protocol::Reply;
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, STRING_BYTES_MAX, commands};
-use crate::keyspace::Value;
-use crate::protocol::Reply;
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Db, STRING_BYTES_MAX, commands};
 
 commands! { [String]
     "lcs" -3 [Readonly] keys(1, 2, 1, Read) long_read(lcs);

@@ -10,7 +10,7 @@ mod numeric;
 mod options;
 mod set;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub use conditional::{SET_IF, SET_IF_EQUAL, set_if};
 pub use edit::large_patch;

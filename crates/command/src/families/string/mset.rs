@@ -1,12 +1,13 @@
 //! Setting several strings at once: MSET, MSETNX and MSETEX.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::string::options::{Form, NX, Options, XX};
-use crate::command::parse::Argv;
-use crate::command::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, commands};
-use crate::keyspace::Event;
-use crate::protocol::{Args, Reply};
+use kvorum_keyspace::Event;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::families::string::options::{Form, NX, Options, XX};
+use crate::parse::Argv;
+use crate::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, commands};
 
 commands! { [String]
     "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset)

@@ -2,12 +2,13 @@
 //!
 //! Body of the integer ops: `key bytes | increment i64`; of INCRBYFLOAT: `key bytes | increment text bytes`.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::{Float80, IntegerText, integer_argument, parse_integer};
-use crate::command::spec::{Apply, DamagedBody, OpReader, OpWriter, commands, refuse};
-use crate::keyspace::{Event, Value};
-use crate::protocol::{Args, Reply};
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::{Float80, IntegerText, integer_argument, parse_integer};
+use crate::spec::{Apply, DamagedBody, OpReader, OpWriter, commands, refuse};
 
 commands! { [String]
     "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby) by_request(1, 1);

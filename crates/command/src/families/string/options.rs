@@ -1,9 +1,10 @@
 //! The options that SET, GETEX and MSETEX share. Hot path.
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::parse::{ExpireUnit, Keyword};
-use crate::command::spec::Expiry;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::WireError;
+use crate::parse::{ExpireUnit, Keyword};
+use crate::spec::Expiry;
 
 // § These bits are logged in the ops of SET and GETEX, so their values never change. `set.rs` has the other three.
 /// Set only if the key does not exist.

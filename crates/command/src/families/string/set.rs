@@ -5,18 +5,17 @@
 
 use std::time::Duration;
 
-use crate::clock::Timestamp;
-use crate::command::errors::WireError;
-use crate::command::families::string::conditional::{SET_IF, SET_IF_EQUAL};
-use crate::command::families::string::options::{Comparison, Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
-use crate::command::parse::{ExpireUnit, Keyword};
-use crate::command::spec::{
-    Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, refuse, reply_value,
-};
-use crate::keyspace::{Bucket, Event};
-use crate::planted::{self, Bug};
-use crate::protocol::{Args, Reply};
-use crate::random;
+use kvorum_keyspace::{Bucket, Event};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::random;
+
+use crate::errors::WireError;
+use crate::families::string::conditional::{SET_IF, SET_IF_EQUAL};
+use crate::families::string::options::{Comparison, Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
+use crate::parse::{ExpireUnit, Keyword};
+use crate::spec::{Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, refuse, reply_value};
 
 commands! { [String]
     "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set)

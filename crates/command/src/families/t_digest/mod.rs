@@ -3,6 +3,6 @@
 mod read;
 mod write;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[write::commands, read::commands] };

@@ -1,10 +1,11 @@
 //! Asking a digest for quantiles, ranks, means and its figures.
 
-use crate::command::errors::{TDigestError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::t_digest::{Distribution, Figures, TDigest};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::t_digest::{Distribution, Figures, TDigest};
+use kvorum_protocol::Reply;
+
+use crate::errors::{TDigestError, WireError};
+use crate::parse::{Argv, parse_double, parse_integer};
+use crate::spec::{Db, commands};
 
 commands! { [TDigest]
     "tdigest.min"          2 [Readonly Fast] key(1, Read) read(tdigest_min);

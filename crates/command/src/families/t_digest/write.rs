@@ -2,14 +2,14 @@
 
 use std::iter::Take;
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::t_digest::{COMPRESSION_MAX, Figures, Summary, TDigest, WEIGHT_MAX};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-use crate::command::errors::{TDigestError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::t_digest::{COMPRESSION_MAX, Figures, Summary, TDigest, WEIGHT_MAX};
-use crate::protocol::Reply;
+use crate::errors::{TDigestError, WireError};
+use crate::parse::{Argv, parse_double, parse_integer};
+use crate::spec::{DbMut, Peak, Size, Sizing, commands};
 
 commands! { [TDigest]
     "tdigest.create" -2 [Write DenyOom Fast] key(1, Grow) write(550, tdigest_create) by_request(1, 1);

@@ -6,12 +6,13 @@
 //! § The key is a string with that moment in decimal Unix nanoseconds, and expires then. redis-cell and Dragonfly store
 //! the same, so their keys can be imported. Now is the entry's stamp, and all arithmetic is on integers.
 
-use crate::clock::Timestamp;
-use crate::command::errors::{StringError, WireError};
-use crate::command::parse::{Argv, IntegerText, integer_argument};
-use crate::command::spec::{DbMut, Expiry, commands};
-use crate::keyspace::{Event, Value};
-use crate::protocol::Reply;
+use kvorum_keyspace::{Event, Value};
+use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::errors::{StringError, WireError};
+use crate::parse::{Argv, IntegerText, integer_argument};
+use crate::spec::{DbMut, Expiry, commands};
 
 commands! { []
     "cl.throttle" -5 [Write DenyOom Fast] key(1, Update) write(590, cl_throttle) by_request(1, 1);

@@ -2,6 +2,6 @@
 
 mod limiter;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[limiter::commands] };

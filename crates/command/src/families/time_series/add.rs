@@ -1,15 +1,16 @@
 //! Adding and deleting samples. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::time_series::{Added, DuplicatePolicy, Refusal, Sample, TimeSeries};
+use kvorum_protocol::Reply;
+
 use super::cost::{deletion_bytes, madd_peak};
 use super::late::LateSamples;
 use super::links::{deliver, prune};
 use super::options::{Options, as_module_error, parse_times, sample_time, sample_value};
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::{Argv, parse_double};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::time_series::{Added, DuplicatePolicy, Refusal, Sample, TimeSeries};
-use crate::protocol::Reply;
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::{Argv, parse_double};
+use crate::spec::{DbMut, commands};
 
 // Six times the request is enough for a sample in each of `RULE_COUNT_MAX` destinations.
 commands! { [TimeSeries]

@@ -5,9 +5,10 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use kvorum_keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, Tally};
+
 use super::query::{Admit, Aggregators, Rows, Selection};
-use crate::command::errors::WireError;
-use crate::keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, Tally};
+use crate::errors::WireError;
 
 #[derive(Debug, Clone)]
 pub(super) struct Aggregation {

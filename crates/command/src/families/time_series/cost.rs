@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use kvorum_keyspace::types::time_series::{RULE_COUNT_MAX, SAMPLE_BYTES_MAX, TimeSeries};
+
 use super::options::parse_time;
-use crate::command::parse::Argv;
-use crate::command::spec::{Peak, Size, Sizing};
-use crate::keyspace::types::time_series::{RULE_COUNT_MAX, SAMPLE_BYTES_MAX, TimeSeries};
+use crate::parse::Argv;
+use crate::spec::{Peak, Size, Sizing};
 
 /// A sample with its share of a run's head, in a leaf that may be half empty.
 const STORED_SAMPLE_BYTES: u64 = 2 * (SAMPLE_BYTES_MAX as u64 + 4);

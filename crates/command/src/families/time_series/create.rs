@@ -1,12 +1,13 @@
 //! Creating a series, and changing its settings and labels.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::time_series::TimeSeries;
+use kvorum_protocol::Reply;
+
 use super::options::{Options, as_module_error};
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::time_series::TimeSeries;
-use crate::protocol::Reply;
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { [TimeSeries]
     "ts.create" -2 [Write DenyOom Fast] key(1, Create) write(560, ts_create) by_request(4, 2);

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::types::time_series::{Refusal, Sample, TimeSeries};
+
 use super::links::deliver;
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::spec::DbMut;
-use crate::keyspace::types::time_series::{Refusal, Sample, TimeSeries};
+use crate::errors::{TimeSeriesError, WireError};
+use crate::spec::DbMut;
 
 /// § Older releases aggregate behind each sample, and so reach `REVISION_BYTES_MAX` sooner.
 const SHARED_REVISIONS_LEVEL: u16 = 5;

@@ -4,18 +4,19 @@
 //! § Either half of a link can be stale, because deleting a key leaves the other key alone. A half counts only if
 //! [`can_link`] holds and the other key names this one back. Writes drop the stale halves that they meet.
 
-use super::options::{as_module_error, parse_time};
-use super::query::parse_aggregation;
-use crate::cluster::RULES_ACROSS_SLOTS_LEVEL;
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{Apply, DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::types::time_series::{
+use kvorum_keyspace::types::time_series::{
     Buckets, Compaction, LINKED_KEY_BYTES_MAX, RULE_COUNT_MAX, Rule, TimeSeries,
 };
-use crate::keyspace::{AnyValue, Event, ValueType};
-use crate::protocol::Reply;
-use crate::slot::KeySlot;
+use kvorum_keyspace::{AnyValue, Event, ValueType};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::RULES_ACROSS_SLOTS_LEVEL;
+
+use super::options::{as_module_error, parse_time};
+use super::query::parse_aggregation;
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::Argv;
+use crate::spec::{Apply, DbMut, Peak, Size, Sizing, commands};
 
 commands! { [TimeSeries]
     "ts.createrule" -6 [Write Fast] keys(1, 2, 1, Edit) long_write(567, ts_createrule) by_keys(createrule_peak);
@@ -71,7 +72,7 @@ pub(super) fn prune(key: &[u8], db: &mut DbMut<'_, '_>) -> Result<TimeSeries, Wi
 }
 
 /// Drops the links of a series that is copied. Other values stay as they are.
-pub(in crate::command::families) fn unlink(value: &mut AnyValue) {
+pub(in crate::families) fn unlink(value: &mut AnyValue) {
     if let Some(mut series) = series_in(value) {
         series.unlink();
         *value = AnyValue::Collection(series.into());
@@ -79,7 +80,7 @@ pub(in crate::command::families) fn unlink(value: &mut AnyValue) {
 }
 
 /// Drops the links that a restored series cannot have here, so that no backup carries them.
-pub(in crate::command::families) fn unlink_unreachable(value: &mut AnyValue, key: &[u8], db: &DbMut<'_, '_>) {
+pub(in crate::families) fn unlink_unreachable(value: &mut AnyValue, key: &[u8], db: &DbMut<'_, '_>) {
     let Some(series) = series_in(value).filter(|_| db.level() >= RULES_ACROSS_SLOTS_LEVEL) else { return };
     let mut kept = series.clone();
     for other in series.linked_keys().filter(|other| !can_link(key, other, db)) {
@@ -93,7 +94,7 @@ pub(in crate::command::families) fn unlink_unreachable(value: &mut AnyValue, key
 
 /// Moves the links of a series that a joint op is about to rename. A link to the key that it replaces is dropped. Other
 /// values stay as they are.
-pub(in crate::command::families) fn relink_renamed(
+pub(in crate::families) fn relink_renamed(
     value: &mut AnyValue,
     (old_key, new_key): (&[u8], &[u8]),
     db: &mut DbMut<'_, '_>,
@@ -120,7 +121,7 @@ pub(in crate::command::families) fn relink_renamed(
 }
 
 /// Like [`relink_renamed`], for an op that has only one bucket.
-pub(in crate::command::families) fn relink_within(
+pub(in crate::families) fn relink_within(
     value: &mut AnyValue,
     (old_key, new_key): (&[u8], &[u8]),
     apply: &mut Apply<'_>,

@@ -12,11 +12,11 @@ mod query;
 mod read;
 mod replies;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 #[cfg(fuzzing)]
-pub(crate) use by_label::check_label_filter;
-pub(crate) use by_label::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
+pub use by_label::check_label_filter;
+pub use by_label::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
 pub(crate) use cost::revision_bytes;
 pub(super) use links::{relink_renamed, relink_within, unlink, unlink_unreachable};
 

@@ -2,12 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::{Argv, Keyword, parse_double, parse_integer};
-use crate::command::spec::DbMut;
-use crate::keyspace::types::time_series::{
+use kvorum_keyspace::types::time_series::{
     DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, Settings, TIME_MS_MAX, TimeSeries,
 };
+
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::{Argv, Keyword, parse_double, parse_integer};
+use crate::spec::DbMut;
 
 const CHUNK_BYTES: RangeInclusive<u64> = 48..=1 << 20;
 

@@ -2,16 +2,16 @@
 
 use std::ops::RangeInclusive;
 
+use kvorum_keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, TimeSeries};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
 use super::aggregation::{Aggregation, BucketTime};
 use super::options::{double, integer, parse_time, parse_times};
 use super::replies::reply_value;
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::LOCKED_BYTES_MAX;
-use crate::keyspace::types::time_series::{Aggregator, Buckets, Direction, Sample, TIME_MS_MAX, TimeSeries};
-use crate::protocol::Reply;
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::Argv;
+use crate::spec::LOCKED_BYTES_MAX;
 
 /// Of one query's result for one series. § The rows take up to 32 MiB, which count under no other limit.
 const ROW_VALUES_MAX: usize = 2_000_000;

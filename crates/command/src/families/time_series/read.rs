@@ -1,14 +1,15 @@
 //! Reading one series.
 
+use kvorum_keyspace::types::time_series::{Direction, Sample, TIME_MS_MAX, TimeSeries};
+use kvorum_protocol::{Protocol, Reply};
+
 use super::links::without_stale_links;
 use super::options::as_module_error;
 use super::query::RangeQuery;
 use super::replies::{begin_entries, reply_labels, reply_sample};
-use crate::command::errors::{TimeSeriesError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::time_series::{Direction, Sample, TIME_MS_MAX, TimeSeries};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::{TimeSeriesError, WireError};
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { [TimeSeries]
     "ts.get"      -2 [Readonly Fast] key(1, Read) read(ts_get);

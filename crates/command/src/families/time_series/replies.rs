@@ -1,7 +1,7 @@
 //! The forms of samples and labels in replies.
 
-use crate::keyspace::types::time_series::{Sample, TimeSeries};
-use crate::protocol::{Protocol, Reply};
+use kvorum_keyspace::types::time_series::{Sample, TimeSeries};
+use kvorum_protocol::{Protocol, Reply};
 
 /// In RESP2 a value is a simple string, which Redis writes with an exponent below 1 and from this size on.
 const PLAIN_VALUE_MAX: f64 = 1e16;

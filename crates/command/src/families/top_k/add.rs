@@ -1,12 +1,13 @@
 //! Creating sketches and counting items. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::top_k::{Dimensions, TopK};
+use kvorum_protocol::Reply;
+
 use super::read::work_bytes;
-use crate::command::errors::{TopKError, WireError};
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::command::spec::{DbMut, Peak, Size, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::top_k::{Dimensions, TopK};
-use crate::protocol::Reply;
+use crate::errors::{TopKError, WireError};
+use crate::parse::{Argv, parse_double, parse_integer};
+use crate::spec::{DbMut, Peak, Size, Sizing, commands};
 
 commands! { [TopK]
     "topk.reserve" -3 [Write DenyOom Fast] key(1, Grow) long_write(540, topk_reserve) by_keys(reserve_peak);

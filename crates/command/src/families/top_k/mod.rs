@@ -3,7 +3,7 @@
 mod add;
 mod read;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub(crate) use add::top_k_bytes;
 

@@ -1,10 +1,11 @@
 //! Asking a sketch for its list, for counts and for its dimensions.
 
-use crate::command::errors::{TopKError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, commands};
-use crate::keyspace::types::top_k::{Dimensions, TopK};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::top_k::{Dimensions, TopK};
+use kvorum_protocol::Reply;
+
+use crate::errors::{TopKError, WireError};
+use crate::parse::Argv;
+use crate::spec::{Db, commands};
 
 commands! { [TopK]
     "topk.query" -3 [Readonly]      key(1, Read) long_read(topk_query);

@@ -9,9 +9,10 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
+use kvorum_keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet, Vectors};
+use kvorum_search::{Demand, Vector, VectorAlgorithm, VectorElement, VectorIndex, VectorMetric, VectorSpec};
+
 use super::nearest::{Hit, Nearest, Query};
-use crate::keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet, Vectors};
-use crate::search::{Demand, Vector, VectorAlgorithm, VectorElement, VectorIndex, VectorMetric, VectorSpec};
 
 /// A larger M only makes linking slower.
 const M_MAX: usize = 64;

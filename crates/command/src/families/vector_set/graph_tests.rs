@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use kvorum_keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet};
+use kvorum_keyspace::{AnyValue, Dice, HashSecret, Keyspace, Position, SlotState};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_search::Unlimited;
+
 use super::filter::Filter;
 use super::graphs::VectorGraphs;
 use super::nearest::{Hit, Query};
 use super::tests::{QUANTIZATIONS, draw_values, new_set};
-use crate::keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet};
-use crate::keyspace::{AnyValue, Dice, HashSecret, Keyspace, Position, SlotState};
-use crate::search::Unlimited;
-use crate::slot::KeySlot;
 
 const KEY: &[u8] = b"k";
 const LEN: usize = 500;

@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kvorum_keyspace::types::vector_set::VectorSet;
+use kvorum_keyspace::{Keyspace, Lookup, Time, ValueType};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_search::Allowance;
 use parking_lot::{Mutex, RwLock};
 
 use super::graph::SetGraph;
 use super::nearest::{Hit, Query};
-use crate::clock::Timestamp;
-use crate::keyspace::types::vector_set::VectorSet;
-use crate::keyspace::{Keyspace, Lookup, Time, ValueType};
-use crate::search::Allowance;
-use crate::slot::KeySlot;
 
 /// A smaller set is scanned about as fast as a graph is walked. A set keeps its graph down to half of this.
 const LEN_MIN: usize = 8192;
@@ -26,7 +26,7 @@ const STEP_VECTORS: usize = 64;
 /// A database and a key.
 type Address = (u8, Vec<u8>);
 
-pub(crate) struct VectorGraphs {
+pub struct VectorGraphs {
     graphs: Mutex<BTreeMap<Address, Arc<RwLock<SetGraph>>>>,
     /// Called when a graph is asked for.
     wake: Box<dyn Fn() + Send + Sync>,
@@ -36,7 +36,7 @@ pub(crate) struct VectorGraphs {
 
 /// What one call of [`VectorGraphs::keep_up`] has found.
 #[derive(Debug, Default)]
-pub(crate) struct GraphProgress {
+pub struct GraphProgress {
     pub has_worked: bool,
     /// The memory of all graphs.
     pub bytes: u64,

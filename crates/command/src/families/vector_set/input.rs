@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use crate::command::errors::VectorSetError;
-use crate::command::parse::{Argv, parse_double, parse_integer};
-use crate::keyspace::types::vector_set::{DIMENSIONS_MAX, Projection, Settings};
+use kvorum_keyspace::types::vector_set::{DIMENSIONS_MAX, Projection, Settings};
+
+use crate::errors::VectorSetError;
+use crate::parse::{Argv, parse_double, parse_integer};
 
 pub const EFFORTS: RangeInclusive<usize> = 1..=1_000_000;
 

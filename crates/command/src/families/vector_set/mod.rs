@@ -13,11 +13,11 @@ mod similar;
 mod tests;
 mod write;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 #[cfg(fuzzing)]
-pub(crate) use filter::check_vector_filter;
-pub(crate) use graphs::VectorGraphs;
+pub use filter::check_vector_filter;
+pub use graphs::VectorGraphs;
 
 pub const FAMILY: Family =
     Family { docs: include_str!("docs.txt"), blocks: &[write::commands, similar::commands, read::commands] };

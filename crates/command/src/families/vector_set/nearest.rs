@@ -2,8 +2,9 @@
 
 use std::collections::BinaryHeap;
 
+use kvorum_keyspace::types::vector_set::{Metric, StoredVector, VectorSet};
+
 use super::filter::Filter;
-use crate::keyspace::types::vector_set::{Metric, StoredVector, VectorSet};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Query<'a> {

@@ -2,11 +2,12 @@
 
 use std::ops::Bound;
 
-use crate::command::errors::{VectorSetError, WireError};
-use crate::command::parse::{Argv, parse_integer};
-use crate::command::spec::{Db, Sample, commands, reply_element};
-use crate::keyspace::types::vector_set::{Quantization, VectorSet};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::vector_set::{Quantization, VectorSet};
+use kvorum_protocol::Reply;
+
+use crate::errors::{VectorSetError, WireError};
+use crate::parse::{Argv, parse_integer};
+use crate::spec::{Db, Sample, commands, reply_element};
 
 commands! { []
     "vcard"        2 [Readonly Fast] key(1, Read) read(vcard);

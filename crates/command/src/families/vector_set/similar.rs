@@ -1,15 +1,16 @@
 //! VSIM and VLINKS: the reads by distance. Hot path.
 
+use kvorum_keyspace::types::vector_set::{StoredVector, VectorSet};
+use kvorum_protocol::{Protocol, Reply};
+
 use super::filter::Filter;
 use super::graphs::VectorGraphs;
 use super::input::{EFFORTS, parse_values, project, projection_bytes, within};
 use super::nearest::{Hit, Query};
 use super::read::reply_attributes;
-use crate::command::errors::{VectorSetError, WireError};
-use crate::command::parse::{Argv, parse_double};
-use crate::command::spec::{Db, check_scratch, commands, reply_element};
-use crate::keyspace::types::vector_set::{StoredVector, VectorSet};
-use crate::protocol::{Protocol, Reply};
+use crate::errors::{VectorSetError, WireError};
+use crate::parse::{Argv, parse_double};
+use crate::spec::{Db, check_scratch, commands, reply_element};
 
 commands! { []
     "vsim"   -4 [Readonly]      key(1, Read) long_read(vsim);

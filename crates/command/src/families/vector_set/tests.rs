@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::rdb::{self, Input, Version};
+use kvorum_keyspace::types::vector_set::{Label, Quantization, Settings, StoredVector, VectorSet};
+use kvorum_keyspace::{AnyValue, Collection, Dice, HashSecret, MemberHasher, ValueType};
+
 use super::filter::{Filter, check_vector_filter};
 use super::nearest::Query;
-use crate::command::errors::VectorSetError;
-use crate::keyspace::types::vector_set::{Label, Quantization, Settings, StoredVector, VectorSet};
-use crate::keyspace::{AnyValue, Collection, Dice, HashSecret, MemberHasher, ValueType};
-use crate::rdb::{self, Input, Version};
+use crate::errors::VectorSetError;
 
 pub const QUANTIZATIONS: [Quantization; 3] = [Quantization::Float32, Quantization::Int8, Quantization::Binary];
 
@@ -99,7 +100,7 @@ fn a_matrix_from_redis_is_stored_only_if_it_is_not_the_usual_one() {
 
 #[test]
 fn a_payload_of_redis_with_any_one_byte_changed_is_refused_or_can_be_searched_and_dumped() {
-    let payload = include_bytes!("../../../../tests/fuzz/corpus/rdb/vector-set");
+    let payload = include_bytes!("../../../../../tests/fuzz/corpus/rdb/vector-set");
     assert_eq!(restored(payload).unwrap().label(2).attributes, br#"{"n":1}"#);
     for (at, byte) in (10..payload.len()).flat_map(|at| [0, 1, 2, 0x3F, 0x7F, 0xFF].map(|byte| (at, byte))) {
         let mut changed = payload.to_vec();
@@ -147,7 +148,7 @@ fn malformed_and_oversized_filters_are_refused() {
 
 #[test]
 fn a_filter_and_attributes_with_any_one_byte_changed_give_an_answer_or_an_error() {
-    let input = include_bytes!("../../../../tests/fuzz/corpus/vector_filter/operators");
+    let input = include_bytes!("../../../../../tests/fuzz/corpus/vector_filter/operators");
     let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap());
     assert!(Filter::parse(text).unwrap().matches(attributes));
     for at in 0..input.len() {

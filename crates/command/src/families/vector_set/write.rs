@@ -1,14 +1,15 @@
 //! Adding, changing and removing elements. Hot path.
 
-use super::input::{EFFORTS, parse_values, project, projection_bytes, within};
-use crate::command::errors::{VectorSetError, WireError};
-use crate::command::parse::Argv;
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::vector_set::{
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::vector_set::{
     DIMENSIONS_MAX, Label, M_DEFAULT, M_RANGE, Projection, Quantization, Settings, StoredVector, VectorSet,
 };
-use crate::protocol::Reply;
+use kvorum_protocol::Reply;
+
+use super::input::{EFFORTS, parse_values, project, projection_bytes, within};
+use crate::errors::{VectorSetError, WireError};
+use crate::parse::Argv;
+use crate::spec::{DbMut, commands};
 
 commands! { []
     "vadd"    -5 [Write DenyOom] key(1, Edit) long_write(580, vadd) by_request(2, 3);

@@ -1,13 +1,13 @@
 //! Adding and removing members by name: ZADD, ZINCRBY and ZREM. Hot path.
 
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::zset::{Scored, SortedSet};
+use kvorum_protocol::Reply;
 use smallvec::SmallVec;
 
-use crate::command::errors::{SortedSetError, WireError};
-use crate::command::parse::{Argv, Keyword, double_argument};
-use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::zset::{Scored, SortedSet};
-use crate::protocol::Reply;
+use crate::errors::{SortedSetError, WireError};
+use crate::parse::{Argv, Keyword, double_argument};
+use crate::spec::{DbMut, commands};
 
 commands! { [SortedSet]
     "zadd" -4 [Write DenyOom Fast] key(1, Edit) write(190, zadd) by_request(2, 2);

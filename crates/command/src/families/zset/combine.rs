@@ -2,14 +2,15 @@
 
 use std::iter::Take;
 
-use crate::command::errors::{SortedSetError, WireError};
-use crate::command::families::zset::inputs::{Aggregate, Inputs, Operation, Sources};
-use crate::command::families::zset::peak;
-use crate::command::families::zset::results::{Layout, store_members};
-use crate::command::parse::{Argv, Keyword, count_from, parse_double};
-use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
-use crate::keyspace::Event;
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_protocol::Reply;
+
+use crate::errors::{SortedSetError, WireError};
+use crate::families::zset::inputs::{Aggregate, Inputs, Operation, Sources};
+use crate::families::zset::peak;
+use crate::families::zset::results::{Layout, store_members};
+use crate::parse::{Argv, Keyword, count_from, parse_double};
+use crate::spec::{Db, DbMut, Peak, Sizing, commands};
 
 commands! { [SortedSet]
     "zunion" -3 [Readonly] counted_keys(1, 1, Read, zunion_keys) long_read(zunion);

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
-use crate::command::errors::WireError;
-use crate::command::spec::{check_scratch, push_scratch};
-use crate::keyspace::types::set::{self, Set};
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{Collection, ValueType};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::set::{self, Set};
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_keyspace::{Collection, ValueType};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::spec::{check_scratch, push_scratch};
 
 /// Looking a member up in another input, or sorting it into the result, takes about as long as copying this many bytes.
 const LOOKUP_WORK_BYTES: usize = 512;

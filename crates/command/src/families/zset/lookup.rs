@@ -1,10 +1,11 @@
 //! Reads that are not about a range: the size, scores and ranks of members, random members, and ZSCAN. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, Sample, Scan, commands, reply_element};
-use crate::keyspace::types::zset::SortedSet;
-use crate::protocol::{Reply, double_text};
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_protocol::{Reply, double_text};
+
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::{Db, Sample, Scan, commands, reply_element};
 
 commands! { [SortedSet]
     "zcard" 2 [Readonly Fast] key(1, Peek) read(zcard);

@@ -16,7 +16,7 @@ pub use lookup::reply_per_member;
 pub(crate) use peak::{measure as measure_operation, of_selection as selection_peak};
 pub use results::store_members;
 
-use crate::command::spec::Family;
+use crate::spec::Family;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::iter::Take;
 use std::ops::Range;
 
-use crate::collections::CollectTree;
-use crate::command::families::zset::inputs::{Inputs, Operation, Sources};
-use crate::command::parse::Argv;
-use crate::command::spec::{Peak, Size, Sizing};
-use crate::keyspace::types::zset::SortedSet;
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_runtime::collections::CollectTree;
+
+use crate::families::zset::inputs::{Inputs, Operation, Sources};
+use crate::parse::Argv;
+use crate::spec::{Peak, Size, Sizing};
 
 /// What a member takes in a sorted set beside its two copies.
 const MEMBER_BYTES: u64 = 36;

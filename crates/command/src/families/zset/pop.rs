@@ -2,14 +2,15 @@
 
 use std::ops::Range;
 
-use crate::command::errors::WireError;
-use crate::command::families::zset::results::Layout;
-use crate::command::families::zset::selection::Direction::{self, Ascending, Descending};
-use crate::command::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
-use crate::command::spec::{DbMut, Wait, commands};
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{Event, ValueType};
-use crate::protocol::Reply;
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_keyspace::{Event, ValueType};
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::zset::results::Layout;
+use crate::families::zset::selection::Direction::{self, Ascending, Descending};
+use crate::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
+use crate::spec::{DbMut, Wait, commands};
 
 // The multi-pops are long writes once they have enough arguments to hold a COUNT.
 commands! { [SortedSet]

@@ -1,15 +1,16 @@
 //! Reading, counting, storing and removing a range of ranks, scores or members. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::families::zset::peak;
-use crate::command::families::zset::results::{Layout, store_members};
-use crate::command::families::zset::selection::Direction::{Ascending, Descending};
-use crate::command::families::zset::selection::{By, Form, Selection};
-use crate::command::parse::Argv;
-use crate::command::spec::{Db, DbMut, Peak, Sizing, commands};
-use crate::keyspace::Event;
-use crate::keyspace::types::zset::SortedSet;
-use crate::protocol::Reply;
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::zset::SortedSet;
+use kvorum_protocol::Reply;
+
+use crate::errors::WireError;
+use crate::families::zset::peak;
+use crate::families::zset::results::{Layout, store_members};
+use crate::families::zset::selection::Direction::{Ascending, Descending};
+use crate::families::zset::selection::{By, Form, Selection};
+use crate::parse::Argv;
+use crate::spec::{Db, DbMut, Peak, Sizing, commands};
 
 commands! { [SortedSet]
     "zrange" -4 [Readonly] key(1, Read) long_read(zrange);

@@ -1,10 +1,11 @@
 //! What becomes of a list of members with scores: a reply, or a new sorted set. Hot path.
 
-use crate::command::errors::WireError;
-use crate::command::spec::{Db, DbMut, check_reply_size};
-use crate::keyspace::Event;
-use crate::keyspace::types::zset::{Scored, SortedSet};
-use crate::protocol::{Protocol, Reply};
+use kvorum_keyspace::Event;
+use kvorum_keyspace::types::zset::{Scored, SortedSet};
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::errors::WireError;
+use crate::spec::{Db, DbMut, check_reply_size};
 
 /// Writing a member takes about as long as copying this many bytes, beside the member's own.
 const MEMBER_WORK_BYTES: usize = 128;

@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use crate::command::errors::{SortedSetError, WireError};
-use crate::command::parse::{Argv, Ranks, integer_argument, parse_lax_double};
-use crate::keyspace::types::zset::SortedSet;
+use kvorum_keyspace::types::zset::SortedSet;
+
+use crate::errors::{SortedSetError, WireError};
+use crate::parse::{Argv, Ranks, integer_argument, parse_lax_double};
 
 /// What the bounds of a range are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,12 +4,13 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use kvorum_command::WireError;
+use kvorum_config::Secret;
+use kvorum_protocol::{Args, Reply};
+use kvorum_raft::known_level;
+use kvorum_topology::{ClusterKey, KEY_LEVEL};
+
 use super::seal::{Agreement, Answer, Direction, KeyPair, Proof, Seal};
-use crate::cluster::{ClusterKey, KEY_LEVEL};
-use crate::command::WireError;
-use crate::config::Secret;
-use crate::protocol::{Args, Reply};
-use crate::raft::known_level;
 
 /// The longest question is a join that names every group.
 const QUESTION_BYTES_MAX: usize = 16 << 10;
@@ -42,6 +43,7 @@ pub struct Call {
 }
 
 impl Origin {
+    #[doc(hidden)]
     pub fn is_same_host(&self) -> bool {
         let remote = self.remote.to_canonical();
         remote.is_loopback() || remote == self.local.to_canonical()
@@ -107,6 +109,7 @@ fn open(
 }
 
 impl Call {
+    #[doc(hidden)]
     pub fn answer(self, answer: &Answer, reply: &mut Reply) {
         reply.bulk(&self.seal.close(Direction::Answer, answer));
     }

@@ -2,16 +2,16 @@
 
 use std::io;
 
+use kvorum_command::WireError;
+use kvorum_config::Secret;
+use kvorum_config::tls::{Stream, Tls};
+use kvorum_protocol::{Frame, decode_frame, encode_command};
+use kvorum_raft::known_level;
+use kvorum_topology::{Address, KEY_LEVEL, KeyState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::callee::WRONG_KEY;
 use super::seal::{Answer, Direction, KeyPair, Proof};
-use crate::cluster::{Address, KEY_LEVEL, KeyState};
-use crate::command::WireError;
-use crate::config::Secret;
-use crate::protocol::{Frame, decode_frame, encode_command};
-use crate::raft::known_level;
-use crate::tls::{Stream, Tls};
 
 /// How release 0.1 answers `CLUSTER PEER`: first if it may have a password, then if it certainly has none.
 const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];

@@ -18,13 +18,12 @@
 use chacha20poly1305::ChaCha20Poly1305;
 use chacha20poly1305::aead::Aead;
 use hmac::{Hmac, KeyInit, Mac};
+use kvorum_runtime::random;
+use kvorum_topology::ClusterKey;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
-
-use crate::cluster::ClusterKey;
-use crate::random;
 
 const LABEL: &[u8] = b"kvorum call";
 

@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_group::{Leaderships, Replica};
+use kvorum_raft::LeaderSighting;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, Topology};
 use tokio::time::Instant;
 
 use super::Coordinator;
-use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::group::{Leaderships, Replica};
-use crate::raft::LeaderSighting;
 use crate::replication::replicas::all_groups;
 use crate::replication::routes::Leaders;
-use crate::task::Spawn;
 
 /// How long requests are not routed to a leader whose connection was lost. Elections take less, even on a busy machine.
 const LOST_LEADER_DOUBT: Duration = Duration::from_secs(5);

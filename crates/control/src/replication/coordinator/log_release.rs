@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use kvorum_group::{Replica, retention};
+use kvorum_raft::WRITTEN_AGAIN_MAX;
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use crate::cluster::GroupId;
-use crate::group::{Replica, retention};
-use crate::raft::WRITTEN_AGAIN_MAX;
-use crate::task::Spawn;
 
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

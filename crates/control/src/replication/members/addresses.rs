@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, MetaOp, NodeId, NodeInfo, Topology};
 
 use crate::bootstrap::Reporter;
-use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Topology};
-use crate::collections::CollectTree;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::peers::{call_with_presence, check_resolvable};

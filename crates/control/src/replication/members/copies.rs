@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
-use crate::cluster::{Address, NodeId, NodeInfo};
-use crate::collections::CollectTree;
-use crate::raft::{Membership, NodeRecord, inquire};
+use kvorum_config::tls::Tls;
+use kvorum_raft::{Membership, NodeRecord, inquire};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, NodeId, NodeInfo};
 
 use crate::replication::peers::CALL_WAIT_MAX;
-use crate::tls::Tls;
 
 const INQUIRIES_MAX: usize = 64;
 

@@ -14,14 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use kvorum_config::Storage;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, ClusterId, DISK_RESET_LEVEL, GroupId, MetaRole};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::until_tick;
-use crate::cluster::{Address, ClusterId, DISK_RESET_LEVEL, GroupId, MetaRole};
-use crate::collections::CollectTree;
-use crate::config::Storage;
 use crate::replication::members::handle::Members;
-
 use crate::replication::peers::CALL_ANSWER_WAIT_MAX;
 
 const CALLS_AT_ONCE: usize = 64;

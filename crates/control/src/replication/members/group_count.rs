@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::Ask;
+use kvorum_runtime::random;
+use kvorum_topology::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, RULES_ACROSS_SLOTS_LEVEL, Topology};
 use tokio::time::Instant;
 
-use crate::cluster::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, RULES_ACROSS_SLOTS_LEVEL, Topology};
-use crate::raft::Ask;
-use crate::random;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
@@ -115,8 +115,9 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::fixture_topology;
+
     use super::*;
-    use crate::cluster::fixture_topology;
 
     #[test]
     fn a_count_is_refused_if_it_puts_more_than_maxmemory_on_a_node() {

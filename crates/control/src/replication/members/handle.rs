@@ -14,7 +14,7 @@ use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
 
 /// Nodes that join, leave, move or come back, including this one.
-pub(crate) struct Members {
+pub struct Members {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_config::Storage;
+use kvorum_group::ProposeError;
+use kvorum_raft::{Ask, PeerState};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, GroupId, MetaError, MetaOp, NodeId, NodeInfo, Probe, Topology};
 
 use crate::bootstrap::{JoinFailure, Newcomer, Terms};
-use crate::cluster::{Address, GroupId, MetaError, MetaOp, NodeId, NodeInfo, Probe, Topology};
-use crate::collections::CollectTree;
-use crate::config::Storage;
-use crate::group::ProposeError;
-use crate::raft::{Ask, PeerState};
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::peers::check_reachable;
@@ -218,8 +218,9 @@ fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(), JoinFailur
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{fixture_info, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{fixture_info, fixture_node, fixture_topology};
 
     #[test]
     fn only_the_place_of_a_member_that_is_given_up_goes_to_a_stranger() {

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_config::Storage;
+use kvorum_raft::NodeRecord;
+use kvorum_topology::{Address, KeyState, MetaOp, NodeId, Probe, WantedSettings, WantedSpread};
+
 use crate::bootstrap::{
     ASK_TERMS, Caller, FormationConfig, JoinFailure, Newcomer, check_spread, check_terms, formation,
 };
-use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, WantedSettings, WantedSpread};
-use crate::config::Storage;
-use crate::raft::NodeRecord;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 use crate::replication::members::joins::check_given_up;
@@ -59,7 +60,7 @@ impl Members {
     }
 
     /// Whether the cluster at `address` would accept this node, which was started with these flags.
-    pub(crate) async fn check_terms_and_storage_at(
+    pub async fn check_terms_and_storage_at(
         &self,
         address: &Address,
         groups: Option<u32>,

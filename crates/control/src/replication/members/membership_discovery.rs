@@ -13,8 +13,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_topology::{Address, GroupId, NodeId, NodeInfo};
+
 use crate::bootstrap::Reporter;
-use crate::cluster::{Address, GroupId, NodeId, NodeInfo};
 use crate::replication::members::handle::Members;
 use crate::replication::peers::{CALL_ANSWER_WAIT_MAX, MemberList, Witness};
 

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use kvorum_config::Storage;
+use kvorum_raft::{Ask, LogId};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{GroupId, MetaOp, NodeId, ReplicaId, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::cluster::{GroupId, MetaOp, NodeId, ReplicaId, Topology};
-use crate::collections::CollectTree;
-use crate::config::Storage;
-use crate::planted::{self, Bug};
-use crate::raft::{Ask, LogId};
 use crate::replication::members::handle::Members;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_config::Storage;
+use kvorum_topology::{Address, NodeId, Order, Topology};
 use tokio::time::Instant;
 
-use crate::cluster::{Address, NodeId, Order, Topology};
-use crate::config::Storage;
 use crate::replication::failure::Failure;
 use crate::replication::members::handle::Members;
 

@@ -18,14 +18,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_config::Storage;
+use kvorum_group::Group;
+use kvorum_raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
+use kvorum_runtime::clock::until_tick;
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::clock::until_tick;
-use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::config::Storage;
-use crate::group::Group;
-use crate::raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use crate::replication::members::handle::Members;
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);

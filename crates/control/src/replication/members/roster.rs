@@ -5,10 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{MetaError, MetaOp, NodeId};
+
 use crate::bootstrap::{JoinFailure, ProxyRequest};
-use crate::clock::until_tick;
-use crate::cluster::{MetaError, MetaOp, NodeId};
-use crate::collections::{CollectTree, SortedMap};
 use crate::replication::members::handle::Members;
 use crate::replication::polling::wait_until;
 

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::{GroupId, MetaOp, MetaOutcome, NodeId, ReplicaId};
-use crate::group::{MetaGroup, ProposeError};
-use crate::raft::{ChangeError, MembershipStatus};
+use kvorum_group::{MetaGroup, ProposeError};
+use kvorum_raft::{ChangeError, MembershipStatus};
+use kvorum_topology::{GroupId, MetaOp, MetaOutcome, NodeId, ReplicaId};
+
 use crate::replication::long_messages::LongMessages;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
 
 /// The way into the meta group. A proxy has no replica of it, and proposes through the leader.
-pub(crate) struct Meta {
+pub struct Meta {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,

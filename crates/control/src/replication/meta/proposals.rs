@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use kvorum_group::ProposeError;
+use kvorum_raft::{ASK_BYTES_MAX, Ask};
+use kvorum_runtime::random;
+use kvorum_topology::{FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Order};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Order};
-use crate::group::ProposeError;
-use crate::raft::{ASK_BYTES_MAX, Ask};
-use crate::random;
 use crate::replication::failure::Failure;
 use crate::replication::long_messages::parts_of;
 use crate::replication::meta::handle::Meta;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_group::{Group, Heir, Leaderships, TransferError, leader_transfer};
+use kvorum_raft::{Ask, MembershipStatus};
+use kvorum_topology::{GroupId, ReplicaId};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::group::{Group, Heir, Leaderships, TransferError, leader_transfer};
-use crate::raft::{Ask, MembershipStatus};
 use crate::replication::failure::Failure;
 use crate::replication::moves::handle::Moves;
 

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::cluster::GroupId;
+use kvorum_protocol::slot::Slot;
+use kvorum_topology::GroupId;
+
 use crate::replication::long_messages::LongMessages;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
-use crate::slot::Slot;
 
 /// Moving slots, leaderships and replicas. `rebalance/` decides what is to move.
-pub(crate) struct Moves {
+pub struct Moves {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,

@@ -17,16 +17,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_group::{Held, MoveOp};
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_raft::Ask;
+use kvorum_runtime::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
+use kvorum_topology::{GroupId, MoveId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
-use crate::cluster::{GroupId, MoveId};
-use crate::group::{Held, MoveOp};
-use crate::raft::Ask;
 use crate::replication::long_messages::{last_part_offset, parts_of};
 use crate::replication::moves::handle::Moves;
-use crate::slot::{SLOT_COUNT, Slot};
 
 /// The timeout of a step that no client waits for.
 pub const STEP_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -188,8 +188,9 @@ fn check_time(step: &MoveOp, clock: Timestamp) -> Result<(), Refusal> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_group::Attempt;
+
     use super::*;
-    use crate::group::Attempt;
 
     #[test]
     fn a_slot_from_a_group_whose_time_is_far_ahead_is_refused_for_good_at_its_first_and_last_step() {

@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use kvorum_group::Group;
 use tokio::time::Instant;
 
-use crate::group::Group;
 use crate::replication::moves::handle::Moves;
 
 /// Writing a snapshot costs about `1 / WRITING_PART` of sending and installing as many bytes.

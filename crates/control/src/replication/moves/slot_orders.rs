@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_protocol::slot::Slot;
+use kvorum_topology::{GroupId, MetaOp, Move, MoveId, MoveState, Topology};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, MetaOp, Move, MoveId, MoveState, Topology};
 use crate::replication::failure::Failure;
 use crate::replication::moves::handle::Moves;
-use crate::slot::Slot;
 
 const START_TRIES_MAX: usize = 3;
 const CANCEL_LOOKS_MAX: usize = 5;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, Epoch, NodeId, NodeInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Address, Epoch, NodeId, NodeInfo};
-use crate::collections::CollectTree;
 use crate::replication::peers::handle::Peers;
 use crate::replication::peers::presence::check_reachable;
 

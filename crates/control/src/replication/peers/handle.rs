@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_config::tls::Tls;
+use kvorum_raft::{Ask, CallError, Channel, Records, Transport};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{Address, KeyState, NodeId, NodeInfo, Topology};
 use parking_lot::Mutex;
 
 use crate::bootstrap::Caller;
-use crate::cluster::{self, Address, KeyState, NodeId, NodeInfo, Topology};
-use crate::collections::SortedMap;
-use crate::raft::{Ask, CallError, Channel, Records, Transport};
 use crate::replication::peers::discovered_peers::Hearsay;
 use crate::replication::peers::relaying::Relays;
 use crate::replication::peers::server_questions::ServerQuestions;
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
-use crate::tls::Tls;
 
 /// How long to wait for a node that is asked at its client port.
 pub(in crate::replication) const CALL_ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ pub(in crate::replication) struct Contact {
 }
 
 /// The other nodes, as far as this node has links to them or has heard of them.
-pub(crate) struct Peers {
+pub struct Peers {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     announced: NodeInfo,
@@ -85,7 +85,7 @@ impl Peers {
 
     /// For calls to other members.
     pub(in crate::replication) fn caller(&self) -> Caller {
-        let may_call_0_1 = self.replicas.newest_topology().level() == cluster::FIRST_LEVEL;
+        let may_call_0_1 = self.replicas.newest_topology().level() == kvorum_topology::FIRST_LEVEL;
         Caller { key: self.transport.key_state(), may_call_0_1, ..self.outside_caller() }
     }
 
@@ -93,7 +93,8 @@ impl Peers {
     /// password is never sent in clear, so a mistyped address cannot leak it.
     pub(in crate::replication) fn outside_caller(&self) -> Caller {
         let password = self.replicas.parameters().tunables().requirepass.clone();
-        let may_call_0_1 = password.is_none() || self.replicas.newest_topology().level() == cluster::FIRST_LEVEL;
+        let may_call_0_1 =
+            password.is_none() || self.replicas.newest_topology().level() == kvorum_topology::FIRST_LEVEL;
         Caller { tls: self.tls.clone(), key: KeyState::Missing, password, may_call_0_1 }
     }
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_raft::{AskReply, Receiver};
+use kvorum_topology::NodeId;
 use tokio::sync::mpsc;
-
-use crate::cluster::NodeId;
-use crate::raft::{AskReply, Receiver};
 
 /// One question of a peer.
 pub struct Question {

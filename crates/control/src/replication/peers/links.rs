@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::{Absent, Leaderless, NodeId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::PeerState;
+use kvorum_raft::PeerState;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{Absent, Leaderless, NodeId};
+
 use crate::replication::peers::handle::Peers;
 
 /// A node is shown as failed after this long without a connection. This is a fifth of Redis's `cluster-node-timeout`,

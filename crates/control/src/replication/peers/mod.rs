@@ -21,5 +21,5 @@ mod server_questions;
 pub(super) use discovered_peers::{MemberList, Witness};
 pub(super) use handle::{CALL_ANSWER_WAIT_MAX, Contact, Peers, set_peers};
 pub use inbox::{PeerInbox, Question};
-pub(crate) use presence::check_resolvable;
+pub use presence::check_resolvable;
 pub(super) use presence::{CALL_WAIT_MAX, call_with_presence, check_reachable};

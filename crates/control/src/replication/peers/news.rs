@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_raft::known_level;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Hints, News, NodeId, Postscript, Topology};
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
-use crate::cluster::{Hints, News, NodeId, Postscript, Topology};
-use crate::collections::CollectTree;
-use crate::raft::known_level;
 use crate::replication::peers::handle::Peers;
 
 const LEVEL_POLL: Duration = Duration::from_millis(10);
@@ -44,9 +44,9 @@ impl Peers {
     }
 
     /// Announces an election without starting one, like a candidate whose vote requests reach no voter.
-    #[cfg(test)]
-    pub fn announce_election(&self, group: crate::cluster::GroupId) {
-        use crate::cluster::{Ballot, ReplicaId};
+    #[cfg(debug_assertions)]
+    pub fn announce_election(&self, group: kvorum_topology::GroupId) {
+        use kvorum_topology::{Ballot, ReplicaId};
 
         let mut hints = Hints::clone(&self.routes.hints());
         let term = hints.leader(group).map_or(0, |leader| leader.term) + 1;

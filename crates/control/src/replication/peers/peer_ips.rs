@@ -11,9 +11,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::cluster::NodeId;
-use crate::collections::CollectTree;
-use crate::raft::{blocking, replace_file};
+use kvorum_raft::{blocking, replace_file};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::NodeId;
+
 use crate::replication::peers::handle::Peers;
 
 const FILE_NAME: &str = "peer-ips";
@@ -50,8 +51,9 @@ fn decode(text: &str) -> BTreeMap<NodeId, IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::fixture_node;
+
     use super::*;
-    use crate::cluster::fixture_node;
 
     #[test]
     fn addresses_survive_encoding_and_damaged_lines_are_skipped() {

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use kvorum_group::ProposeError;
+use kvorum_topology::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::bootstrap::{Caller, JoinFailure};
-use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo};
-use crate::group::ProposeError;
 use crate::replication::failure::Failure;
 use crate::replication::peers::discovered_peers::Witness;
 use crate::replication::peers::handle::Peers;
@@ -39,7 +39,7 @@ pub(in crate::replication) fn check_reachable(info: &NodeInfo) -> Result<(), Joi
 
 /// Checks that the host name resolves. Otherwise the peers that have to dial this node could not, and all clients would
 /// be sent a useless name. The failure may be temporary, as with a new pod's name.
-pub(crate) async fn check_resolvable(info: &NodeInfo) -> Result<(), JoinFailure> {
+pub async fn check_resolvable(info: &NodeInfo) -> Result<(), JoinFailure> {
     check_reachable(info)?;
     let found = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
     found

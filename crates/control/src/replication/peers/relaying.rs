@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_raft::{Ask, CallError, PUBLISHED_BYTES_MAX};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{ClientTag, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{ClientTag, NodeId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::{Ask, CallError, PUBLISHED_BYTES_MAX};
 use crate::replication::peers::arrivals::{Arrivals, Sequence};
 use crate::replication::peers::handle::Peers;
 

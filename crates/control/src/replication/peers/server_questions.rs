@@ -4,10 +4,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_raft::{Ask, PeerState};
+use kvorum_topology::NodeId;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::cluster::NodeId;
-use crate::raft::{Ask, PeerState};
 use crate::replication::peers::handle::Peers;
 use crate::replication::peers::inbox::Question;
 

@@ -14,7 +14,7 @@ use crate::replication::replicas::Replicas;
 const LINKS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// How a proxy stays a part of its cluster. On a server this only hands out copies of the topology.
-pub(crate) struct Proxy {
+pub struct Proxy {
     pub(super) replicas: Arc<Replicas>,
     pub(super) peers: Arc<Peers>,
     pub(super) meta: Arc<Meta>,

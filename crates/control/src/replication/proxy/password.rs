@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_raft::Ask;
+use kvorum_runtime::clock::until_tick;
 
-use crate::clock::until_tick;
-use crate::raft::Ask;
 use crate::replication::proxy::handle::Proxy;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{Address, MetaOp, NodeInfo, Topology};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::bootstrap::{JoinFailure, ProxyRequest, Reporter, WRONG_KEY};
-use crate::clock::until_tick;
-use crate::cluster::{Address, MetaOp, NodeInfo, Topology};
-use crate::collections::CollectTree;
 use crate::replication::polling::wait_until;
 use crate::replication::proxy::handle::Proxy;
 

@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_raft::Ask;
+use kvorum_topology::{ClusterConfig, Epoch, NodeId, Topology};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{ClusterConfig, Epoch, NodeId, Topology};
-use crate::raft::Ask;
 use crate::replication::long_messages::part_at;
 use crate::replication::proxy::handle::Proxy;
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::group::Group;
+use kvorum_group::Group;
+
 use crate::replication::members::Members;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
@@ -14,7 +15,7 @@ use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
 
 /// Tells whether this node is ready, from what the other parts know.
-pub(crate) struct Readiness {
+pub struct Readiness {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,

@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
-use crate::collections::{CollectTree, SortedMap};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{GroupId, NodeId, ReplicaId, Topology};
+
 use crate::replication::readiness::cluster_readiness::Readiness;
 use crate::replication::readiness::not_ready::NotReady;
 
@@ -129,8 +130,9 @@ fn unlinked_voter(
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::fixture_node;
+
     use super::*;
-    use crate::cluster::fixture_node;
 
     #[test]
     fn a_voter_without_a_link_is_awaited_unless_all_peers_have_lost_it_too() {

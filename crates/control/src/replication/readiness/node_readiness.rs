@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::GroupId;
+use kvorum_topology::GroupId;
+
 use crate::replication::readiness::cluster_readiness::Readiness;
 use crate::replication::readiness::not_ready::NotReady;
 use crate::replication::reports::Unity;

@@ -1,10 +1,11 @@
 //! The reasons why a node is not ready, as `/readyz` and `kvorum health` show them.
 
-use crate::cluster::{Address, GroupId, SPLIT_ADVICE};
+use kvorum_topology::{Address, GroupId, SPLIT_ADVICE};
+
 use crate::replication::settings::AWAITS_SOURCE;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotReady {
+pub enum NotReady {
     #[error("the cluster is still being founded")]
     Founding,
     #[error("this node is asking the listed addresses for their cluster")]

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{StoredIndex, StoredIndexes};
-use crate::collections::CollectTree;
-use crate::group::{Group, IndexId};
+use kvorum_group::{Group, IndexId};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_search::Definition;
+use kvorum_topology::{StoredIndex, StoredIndexes};
+
 use crate::replication::replicas::handle::Replicas;
-use crate::search::Definition;
 
 /// One version of the definitions and aliases.
 #[derive(Default)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     stored: Arc<StoredIndexes>,
     by_id: BTreeMap<u64, Arc<Definition>>,
 }

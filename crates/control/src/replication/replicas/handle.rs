@@ -8,14 +8,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use kvorum_config::ConfigTable;
+use kvorum_group::{Group, MemoryAccounts, MetaState, Observer, ObserverCell, ReplicaSeed};
+use kvorum_raft::{Space, Walls};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{Event, GroupId, NodeId, ReplicaId, Topology};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster::{Event, GroupId, NodeId, ReplicaId, Topology};
-use crate::collections::SortedMap;
-use crate::config::ConfigTable;
-use crate::group::{Group, MemoryAccounts, MetaState, Observer, ObserverCell, ReplicaSeed};
-use crate::raft::{Space, Walls};
 use crate::replication::replicas::catalog::Catalog;
 
 /// What servers and proxies both start with.
@@ -31,7 +31,7 @@ pub(in crate::replication) struct Basis {
 
 type Running = SortedMap<GroupId, Arc<Group>>;
 
-pub(crate) struct Replicas {
+pub struct Replicas {
     node: NodeId,
     meta_state: Arc<MetaState>,
     topology: ArcSwap<Topology>,
@@ -39,7 +39,7 @@ pub(crate) struct Replicas {
     space: Arc<Space>,
     pub(super) memory: Arc<MemoryAccounts>,
     walls: Arc<Walls>,
-    duties: Arc<crate::group::PairDuties>,
+    duties: Arc<kvorum_group::PairDuties>,
     observer: ObserverCell,
     level: Arc<AtomicU16>,
     pub(super) parameters: Arc<ConfigTable>,

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::NodeMemory;
-use crate::group::Sweep;
-use crate::ledger::Ledger;
+use kvorum_group::Sweep;
+use kvorum_runtime::ledger::Ledger;
+use kvorum_topology::NodeMemory;
+
 use crate::replication::replicas::handle::Replicas;
 
 impl Replicas {
-    pub(crate) fn ledger(&self) -> &Arc<Ledger> {
+    pub fn ledger(&self) -> &Arc<Ledger> {
         &self.memory.ledger
     }
 
-    pub(crate) fn sweep(&self) -> Option<&Sweep> {
+    pub fn sweep(&self) -> Option<&Sweep> {
         self.memory.sweep.get().map(Arc::as_ref)
     }
 
@@ -38,7 +39,7 @@ impl Replicas {
     }
 
     /// Tells the ledger the present size of the data.
-    pub(crate) fn refresh_memory(&self) {
+    pub fn refresh_memory(&self) {
         self.memory.refresh();
     }
 }

@@ -4,5 +4,5 @@ mod catalog;
 mod handle;
 mod memory;
 
-pub(crate) use catalog::Catalog;
+pub use catalog::Catalog;
 pub(super) use handle::{Basis, Replicas, all_groups};

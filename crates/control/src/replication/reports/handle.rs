@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
@@ -16,7 +16,7 @@ use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
 
 /// Figures about the cluster, for operators, the scheduler and the memory limit.
-pub(crate) struct Reports {
+pub struct Reports {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,

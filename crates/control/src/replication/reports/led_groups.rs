@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_group::Group;
+use kvorum_raft::{ASK_BYTES_MAX, Ask, MembershipStatus};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{DiskSpace, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::group::Group;
-use crate::raft::{ASK_BYTES_MAX, Ask, MembershipStatus};
 use crate::replication::reports::handle::Reports;
 use crate::replication::reports::stalls::Stall;
 
@@ -155,8 +155,9 @@ fn decode_led(bytes: &[u8]) -> BTreeMap<GroupId, LedGroup> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_group::TROUBLE_BYTES_MAX;
+
     use super::*;
-    use crate::group::TROUBLE_BYTES_MAX;
 
     #[test]
     fn the_figures_of_a_thousand_groups_fit_one_answer() {

@@ -11,19 +11,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::OpCode;
+use kvorum_group::{Application, Offer, Report, Tally};
+use kvorum_keyspace::{AccessHint, Picker};
+use kvorum_raft::Ask;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::task::Spawn;
+use kvorum_topology::{GroupId, NodeId, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{GroupId, NodeId, Topology};
-use crate::collections::SortedMap;
-use crate::command::OpCode;
-use crate::group::{Application, Offer, Report, Tally};
-use crate::keyspace::{AccessHint, Picker};
-use crate::raft::Ask;
 use crate::replication::reports::handle::Reports;
-use crate::task::Spawn;
 
 /// The feature level of the release that gives credit.
 const CREDIT_LEVEL: u16 = 5;

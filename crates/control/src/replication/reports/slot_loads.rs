@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_raft::Ask;
+use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{GroupId, NodeId};
-use crate::raft::Ask;
 use crate::replication::reports::handle::Reports;
-use crate::slot::{SLOT_COUNT, Slot};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How many slots, of sixteen buckets each, are measured before yielding to other tasks.

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_raft::Ask;
+use kvorum_topology::{Address, Purpose, SPLIT_ADVICE};
 use tokio::time::Instant;
 
-use crate::cluster::{Address, Purpose, SPLIT_ADVICE};
-use crate::raft::Ask;
 use crate::replication::peers::call_with_presence;
 use crate::replication::reports::handle::Reports;
 

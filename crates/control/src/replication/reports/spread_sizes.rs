@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use kvorum_group::Group;
+use kvorum_raft::Ask;
+use kvorum_topology::{GroupId, SpreadStatus, Topology};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{GroupId, SpreadStatus, Topology};
-use crate::group::Group;
-use crate::raft::Ask;
 use crate::replication::reports::handle::Reports;
 use crate::replication::reports::led_groups::ANSWER_WAIT_MAX;
 

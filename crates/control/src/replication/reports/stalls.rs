@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_raft::{Acks, MembershipStatus};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{GroupId, ReplicaId};
-use crate::collections::SortedMap;
-use crate::raft::{Acks, MembershipStatus};
 use crate::replication::reports::handle::Reports;
 
 /// Time is measured by counting checks, so that a pause of this process does not count against its followers.
@@ -104,8 +104,9 @@ impl Reports {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::fixture_node;
+
     use super::*;
-    use crate::cluster::fixture_node;
 
     #[test]
     fn only_a_replica_that_is_behind_and_stores_nothing_is_stalled() {

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
-
-use crate::cluster::{
+use kvorum_raft::{Ask, MembershipStatus};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{
     ClusterStatus, DiskSpace, Fullness, GroupCountStatus, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress,
     MoveState, MoveStatus, NodeCondition, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, ProxyInfo, ProxyStatus,
     ReplicaId, ReplicaStatus, Topology,
 };
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft::{Ask, MembershipStatus};
+use serde::de::DeserializeOwned;
+
 use crate::replication::reports::handle::Reports;
 use crate::replication::reports::led_groups::{ANSWER_WAIT_MAX, LedGroup};
 
@@ -254,8 +254,9 @@ fn group_count_status(topology: &Topology) -> GroupCountStatus {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_topology::{MetaOp, fixture_topology};
+
     use super::*;
-    use crate::cluster::{MetaOp, fixture_topology};
 
     #[test]
     fn neighbouring_slots_are_one_run() {

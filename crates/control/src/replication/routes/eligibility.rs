@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::collections::CollectTree;
-use crate::group::{Late, Leaderships};
+use kvorum_group::{Late, Leaderships};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{GroupId, NodeId};
+
 use crate::replication::routes::handle::Routes;
 
 impl Routes {

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
+use kvorum_group::{Group, Held, Late, Leaderships, ReplicaSeed};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{GroupId, Hints, NodeId, RouteTable, Topology};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::{self, GroupId, Hints, NodeId, RouteTable, Topology};
-use crate::collections::SortedMap;
-use crate::group::{Group, Held, Late, Leaderships, ReplicaSeed};
 use crate::replication::replicas::{Replicas, all_groups};
 use crate::replication::routes::slot_requests::SlotRequests;
-use crate::slot::{KeySlot, Slot};
 
 /// Where a key slot's commands go.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ pub(in crate::replication) struct Leaders<'a> {
     pub leaderships: Arc<Leaderships>,
 }
 
-pub(crate) struct Routes {
+pub struct Routes {
     pub(super) replicas: Arc<Replicas>,
     hints: ArcSwap<Hints>,
     table: ArcSwap<RouteTable>,
@@ -99,7 +99,7 @@ impl Routes {
         let routes = self.table.load();
         let route = routes.route(key_slot);
         let groups = self.replicas.running();
-        if let cluster::Route::Local(group) = route
+        if let kvorum_topology::Route::Local(group) = route
             && let Some(group) = groups.get(&group).filter(|group| group.keyspace().owns(slot))
         {
             return Route::Local(spare.take_if(|spare| Arc::ptr_eq(spare, group)).unwrap_or_else(|| group.clone()));
@@ -117,10 +117,10 @@ impl Routes {
             }
         }
         match route {
-            cluster::Route::Moved(address) => Route::Moved(address.clone()),
+            kvorum_topology::Route::Moved(address) => Route::Moved(address.clone()),
             // The slot is frozen, or has left and the topology is behind.
-            cluster::Route::Local(_) | cluster::Route::Park(_) => Route::Park,
-            cluster::Route::Down => Route::Down,
+            kvorum_topology::Route::Local(_) | kvorum_topology::Route::Park(_) => Route::Park,
+            kvorum_topology::Route::Down => Route::Down,
         }
     }
 
@@ -136,10 +136,10 @@ impl Routes {
     /// Where commands for all keys of a group go.
     pub fn route_group(&self, group: GroupId) -> Route {
         match self.table.load().route_group(group) {
-            cluster::Route::Local(group) => self.replicas.group(group).map_or(Route::Park, Route::Local),
-            cluster::Route::Moved(address) => Route::Moved(address.clone()),
-            cluster::Route::Park(_) => Route::Park,
-            cluster::Route::Down => Route::Down,
+            kvorum_topology::Route::Local(group) => self.replicas.group(group).map_or(Route::Park, Route::Local),
+            kvorum_topology::Route::Moved(address) => Route::Moved(address.clone()),
+            kvorum_topology::Route::Park(_) => Route::Park,
+            kvorum_topology::Route::Down => Route::Down,
         }
     }
 
@@ -219,7 +219,7 @@ impl Routes {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    #[cfg(test)]
+    #[cfg(debug_assertions)]
     pub(in crate::replication) fn plant_hints(&self, hints: Hints) {
         self.hints.store(Arc::new(hints));
     }

@@ -3,10 +3,9 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_runtime::random;
 use parking_lot::Mutex;
-
-use crate::random;
-use crate::slot::{SLOT_COUNT, Slot};
 
 /// Requests for each slot that this node has served.
 #[derive(Debug)]

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_raft::Ask;
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::random;
+use kvorum_topology::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::cluster::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
-use crate::collections::SortedMap;
-use crate::raft::Ask;
-use crate::random;
 use crate::replication::failure::Failure;
 use crate::replication::meta::Meta;
 use crate::replication::peers::Peers;
@@ -57,7 +57,7 @@ pub enum ConfigureError {
 }
 
 /// What applies to the whole cluster: parameters, users, libraries, the key, and the Redis that it follows.
-pub(crate) struct ClusterSettings {
+pub struct ClusterSettings {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,
@@ -65,9 +65,9 @@ pub(crate) struct ClusterSettings {
     config: Mutex<InForce>,
     pub(super) stream_inbox: StreamInbox,
     /// The links to streams that this node holds.
-    pub(crate) links: Mutex<SortedMap<u64, LinkReport>>,
+    pub links: Mutex<SortedMap<u64, LinkReport>>,
     /// The same for a standby's links.
-    pub(crate) link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
+    pub link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
 }
 
 impl ClusterSettings {

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_command::OpCode;
+use kvorum_group::{FollowFence, FollowOp, Group};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::Ask;
+use kvorum_topology::{FollowSource, FollowStatus, STREAMS_LEVEL, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::{FollowSource, FollowStatus, STREAMS_LEVEL, Topology};
-use crate::command::OpCode;
-use crate::group::{FollowFence, FollowOp, Group};
-use crate::raft::Ask;
 use crate::replication::failure::Failure;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::routes::Route;
 use crate::replication::settings::cluster_config::ClusterSettings;
-use crate::slot::KeySlot;
 
 pub(in crate::replication) const AWAITS_SOURCE: &str =
     "the cluster has not loaded the snapshot of the source that it follows";
@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A change to the following of a Redis. Each change is idempotent.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum FollowChange {
+pub enum FollowChange {
     Start(FollowSource),
     /// Like `Start`, but ignored if the cluster has ever followed. § A line left in redis.conf must not undo the
     /// cut-over.
@@ -36,7 +36,7 @@ pub(crate) enum FollowChange {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum FollowError {
+pub enum FollowError {
     #[error("this setting is for a cluster with one group and without spread; remove it, and run `kvorum migrate`")]
     SeveralGroups,
     #[error("this cluster has keys or functions, which following would delete; run FLUSHALL and FUNCTION FLUSH first")]
@@ -49,7 +49,7 @@ pub(crate) enum FollowError {
 
 /// Also has the reasons that the asked node finds by itself, and never sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FollowRefusal {
+pub enum FollowRefusal {
     #[error(transparent)]
     Follow(#[from] FollowError),
     #[error("following a Redis Cluster, or with several groups, needs feature level 5; upgrade all nodes first")]

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use kvorum_runtime::random;
+use kvorum_topology::{IndexChange, IndexEdit, IndexRefusal, MetaOp, SEARCH_LEVEL};
 use tokio::time::Instant;
 
-use crate::cluster::{IndexChange, IndexEdit, IndexRefusal, MetaOp, SEARCH_LEVEL};
-use crate::random;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::replicas::Catalog;
 use crate::replication::settings::cluster_config::ClusterSettings;
 
 /// Why a change of the definitions is not known to be in force.
 #[derive(Debug)]
-pub(crate) enum IndexChangeError {
+pub enum IndexChangeError {
     /// Nothing was changed.
     Refused(IndexRefusal),
     /// The cluster is a standby, or is sealed.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_raft::Ask;
+use kvorum_runtime::random;
+use kvorum_topology::{ClusterKey, KeyRollout, MetaOp, NodeId, Topology};
 
-use crate::cluster::{ClusterKey, KeyRollout, MetaOp, NodeId, Topology};
-use crate::raft::Ask;
-use crate::random;
 use crate::replication::settings::cluster_config::ClusterSettings;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use kvorum_raft::rest;
+use kvorum_runtime::random;
+use kvorum_topology::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
 use tokio::time::Instant;
 
-use crate::cluster::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
-use crate::raft::rest;
-use crate::random;
 use crate::replication::polling::{CHANGE_WAIT_MAX, POLL, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
 

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
-
-use crate::clock::Timestamp;
-use crate::cluster::{
+use kvorum_group::Group;
+use kvorum_raft::Ask;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{
     FollowStatus, GroupId, LinkState, LinkStatus, MetaOp, PairStatus, Pairing, Promotion, PromotionStep, Role,
     RoleName, StandbyStatus, Task, Topology,
 };
-use crate::group::Group;
-use crate::raft::Ask;
+use serde::{Deserialize, Serialize};
+
 use crate::replication::failure::Failure;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
@@ -21,7 +21,7 @@ const NO_LEADER: &str = "a group of this standby has no leader that answers";
 
 /// What only the node of a link knows. The meta leader keeps one for its errands, under the meta group's id.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct LinkNote {
+pub struct LinkNote {
     pub state: LinkState,
     pub trouble: Option<String>,
     /// The group logs this only once a second.
@@ -59,7 +59,7 @@ impl ClusterSettings {
     }
 
     /// `None` for a cluster that has never been in a pair.
-    pub(crate) async fn pair_status(&self) -> Option<PairStatus> {
+    pub async fn pair_status(&self) -> Option<PairStatus> {
         let topology = Some(self.replicas.newest_topology()).filter(|topology| topology.pairing().version > 0)?;
         let (pairing, reports) = (topology.pairing(), self.pair_reports(&topology).await);
         let is_settled = covers(&topology, &reports, &|_| true);
@@ -90,12 +90,12 @@ impl ClusterSettings {
     }
 
     /// Whether every group has applied the source's seals for this promotion.
-    pub(crate) async fn has_reached(&self, topology: &Topology, promotion: Promotion) -> bool {
+    pub async fn has_reached(&self, topology: &Topology, promotion: Promotion) -> bool {
         covers(topology, &self.pair_reports(topology).await, &|report| report.reached == Some(promotion))
     }
 
     /// The worst link of the groups that this node leads, and of its replicas that have no leader.
-    pub(crate) fn standby_status_here(&self) -> Option<StandbyStatus> {
+    pub fn standby_status_here(&self) -> Option<StandbyStatus> {
         worst_link(self.replicas.newest_topology().pairing(), &self.own_pair_reports())
     }
 

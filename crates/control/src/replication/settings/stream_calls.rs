@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_command::Outline;
+use kvorum_group::{Cursor, FollowFence, FollowOp, Group, StreamStep};
+use kvorum_raft::{Ask, blocking};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, NodeId};
-use crate::collections::SortedMap;
-use crate::command::Outline;
-use crate::group::{Cursor, FollowFence, FollowOp, Group, StreamStep};
-use crate::ledger::{Grant, Part};
-use crate::raft::{Ask, blocking};
-use crate::random;
 use crate::replication::long_messages::parts_of;
 use crate::replication::routes::Route;
 use crate::replication::settings::cluster_config::ClusterSettings;
@@ -30,7 +30,7 @@ const BYTES_PER_SECOND_MIN: usize = 4 << 20;
 
 /// Logs `step` if the group admits it, and in any case asks for the group's state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct StreamCall {
+pub struct StreamCall {
     pub group: GroupId,
     /// The stream whose cursor is wanted.
     pub stream: u64,
@@ -40,7 +40,7 @@ pub(crate) struct StreamCall {
 
 /// A group's state, under a confirmed leadership.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StreamAnswer {
+pub struct StreamAnswer {
     pub generation: u64,
     pub is_vacant: bool,
     pub cursor: Option<Cursor>,
@@ -48,7 +48,7 @@ pub(crate) struct StreamAnswer {
 
 /// Why a source's writes have to wait. § Nothing may be evicted or refused, so they stay in the spool meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum Delay {
+pub enum Delay {
     #[error("the source's data exceeds maxmemory; raise that with CONFIG SET")]
     Maxmemory,
     #[error("the cluster is short of disk space")]
@@ -81,7 +81,7 @@ impl StreamCall {
 
 impl ClusterSettings {
     /// Makes one attempt. Safe to repeat.
-    pub(crate) async fn call_group(&self, call: &StreamCall, ops: &[u8]) -> Result<StreamAnswer, Delay> {
+    pub async fn call_group(&self, call: &StreamCall, ops: &[u8]) -> Result<StreamAnswer, Delay> {
         let wait = WAIT_MAX + Duration::from_secs((ops.len() / BYTES_PER_SECOND_MIN) as u64);
         let Some(leader) = self.routes.leader_of_group(call.group) else {
             let (mut copy, grant) = self.buffer_for(ops.len())?;
@@ -100,7 +100,7 @@ impl ClusterSettings {
 
     /// Fails unless the group's nodes have room for these writes. No entry may be in flight. § This may block for as
     /// long as the writes take.
-    pub(crate) fn check_room(&self, group: &Group, ops: &[u8]) -> Result<(), Delay> {
+    pub fn check_room(&self, group: &Group, ops: &[u8]) -> Result<(), Delay> {
         self.check_bounds(group, ops.len())?;
         group.has_memory_for(ops).then_some(()).ok_or(Delay::Memory)
     }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_group::ResumePoint;
+use kvorum_raft::Ask;
+use kvorum_topology::{FollowStatus, GroupId, Halt, LinkState, LinkStatus, Stream, StreamStatus, Topology};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{FollowStatus, GroupId, Halt, LinkState, LinkStatus, Stream, StreamStatus, Topology};
-use crate::group::ResumePoint;
-use crate::raft::Ask;
 use crate::replication::settings::cluster_config::ClusterSettings;
 
 /// The survey of a Redis Cluster reports like a link, under this id.
-pub(crate) const SURVEY_ID: u64 = 0;
+pub const SURVEY_ID: u64 = 0;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 const RESHARDING: &str = "the source is moving slots, and the shard is copied again when that has ended";
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct LinkReport {
+pub struct LinkReport {
     pub status: LinkStatus,
     /// What all groups have committed.
     pub point: Option<ResumePoint>,

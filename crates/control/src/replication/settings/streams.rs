@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_group::StreamStep;
+use kvorum_topology::{FollowSource, Followed, MetaOp, STREAMS_LEVEL, Topology};
 
-use crate::cluster::{FollowSource, Followed, MetaOp, STREAMS_LEVEL, Topology};
-use crate::group::StreamStep;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
 use crate::replication::settings::following::{FollowChange, FollowError, FollowRefusal};
@@ -27,7 +27,7 @@ impl ClusterSettings {
     }
 
     /// Fails if another record has replaced the predecessor of `next` first.
-    pub(crate) async fn record_followed(&self, next: &Followed) -> Result<(), FollowRefusal> {
+    pub async fn record_followed(&self, next: &Followed) -> Result<(), FollowRefusal> {
         self.meta.propose_anywhere(&MetaOp::Follow(Box::new(next.clone()))).await.map_err(|_| FollowError::Unknown)?;
         wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().followed().version >= next.version).await;
         Ok(())
@@ -35,7 +35,7 @@ impl ClusterSettings {
 
     /// Keeps the groups that this node leads in line with the meta group's record, whatever has become of the node that
     /// changed it. Runs until aborted.
-    pub(crate) async fn keep_cursors(self: Arc<Self>) {
+    pub async fn keep_cursors(self: Arc<Self>) {
         let mut changes = self.routes.changes();
         loop {
             let topology = self.replicas.newest_topology();

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{
+use kvorum_runtime::random;
+use kvorum_topology::{
     CONFIG_LEVEL, FileRecord, MetaOp, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome,
 };
-use crate::random;
+
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::until_tick;
-use crate::cluster::{MetaOp, ZONE_LEVEL};
+use kvorum_runtime::clock::until_tick;
+use kvorum_topology::{MetaOp, ZONE_LEVEL};
+
 use crate::replication::settings::cluster_config::ClusterSettings;
 
 const INTERVAL: Duration = Duration::from_millis(500);

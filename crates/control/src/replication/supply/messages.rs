@@ -4,12 +4,11 @@
 //! refuse it before it reads the rest.
 
 use bytes::Bytes;
+use kvorum_group::{CopyHead, LogPlace, SupplyError, Track};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_topology::{ClusterId, Counterpart, Definitions, GroupId, KeyHashing, Lineage, NodeId, Promotion};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::cluster::{ClusterId, Counterpart, Definitions, GroupId, KeyHashing, Lineage, NodeId, Promotion};
-use crate::group::{CopyHead, LogPlace, SupplyError, Track};
-use crate::slot::SlotSet;
 
 /// Above the largest budget, and above the definitions or the tracks of all groups.
 pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -52,7 +51,7 @@ pub(crate) enum GroupCall {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub struct Answer {
     pub lineage: Lineage,
     /// Any other group below `next_group` is dissolved.
     pub groups: Vec<GroupId>,
@@ -70,14 +69,14 @@ pub(crate) struct Answer {
 
 /// The beginning, or a further part, of a replica's answer.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub struct Piece {
     pub label: Label,
     pub bytes: Bytes,
     pub rest: Option<Rest>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Label {
+pub enum Label {
     Track(Track),
     Entries { commit_index: Option<u64>, is_cut: bool, total_bytes: usize },
     Copy(CopyHead),
@@ -86,14 +85,14 @@ pub(crate) enum Label {
 
 /// Names what a node holds for the next `Fetch`. § It counts once, so a lost piece ends the transfer.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Rest {
+pub struct Rest {
     pub(super) node: NodeId,
     pub(super) id: u64,
 }
 
 /// The source sends these as error replies.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SourceRefusal {
+pub enum SourceRefusal {
     #[error("the request is damaged")]
     Damaged,
     #[error("the source is at feature level {own} and the standby at {theirs}; upgrade the standby")]
@@ -142,7 +141,7 @@ impl Answer {
         encode(self, self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         decode(bytes)
     }
 }

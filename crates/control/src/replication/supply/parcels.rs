@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_group::{Extract, SlotImage, SupplyError};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_raft::blocking;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::{Grant, Part, Patience, STALL_POLL};
+use kvorum_runtime::random;
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::messages::{GroupCall, Label, Piece, Rest};
-use crate::cluster::GroupId;
-use crate::collections::SortedMap;
-use crate::group::{Extract, SlotImage, SupplyError};
-use crate::ledger::{Grant, Part, Patience, STALL_POLL};
-use crate::raft::blocking;
-use crate::random;
 use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
-use crate::slot::SlotSet;
 
 /// Leaves room for the label in one answer to a peer.
 const PIECE_BYTES_MAX: usize = 224 << 10;
@@ -33,7 +33,7 @@ const PARCEL_COUNT_MAX: usize = 1024;
 const IMAGE_COUNT_MAX: usize = 16;
 
 /// Gives this cluster's entries and keys to a standby.
-pub(crate) struct Supply {
+pub struct Supply {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
     pub(super) peers: Arc<Peers>,
@@ -73,7 +73,7 @@ impl Supply {
     }
 
     /// Runs until aborted.
-    pub(crate) async fn drop_idle_parcels(self: Arc<Self>) {
+    pub async fn drop_idle_parcels(self: Arc<Self>) {
         loop {
             if self.parcels.lock().is_empty() {
                 self.parked.notified().await;

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use futures_util::{StreamExt, stream};
+use kvorum_group::SupplyError;
+use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
+use kvorum_raft::Ask;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_topology::{GroupId, Lineage, NodeId, Pairing, Role, STANDBY_LEVEL, Topology};
+use tokio::time::Instant;
 
 use super::messages::{Answer, Call, GroupCall, Label, Piece, Request, SourceRefusal};
 use super::parcels::{Order, Supply};
-use crate::cluster::{GroupId, Lineage, NodeId, Pairing, Role, STANDBY_LEVEL, Topology};
-use crate::group::SupplyError;
-use crate::ledger::{Grant, Part};
-use crate::raft::Ask;
-use crate::slot::{SLOT_COUNT, SlotSet};
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const GATHER_TIME_MAX: Duration = Duration::from_millis(500);
@@ -26,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 
 impl Supply {
     /// The reply to `STANDBY CALL`.
-    pub(crate) async fn answer(&self, request: &[u8]) -> Result<Vec<u8>, SourceRefusal> {
+    pub async fn answer(&self, request: &[u8]) -> Result<Vec<u8>, SourceRefusal> {
         let topology = self.replicas.newest_topology();
         if request.len() > REQUEST_BYTES_MAX {
             return Err(SourceRefusal::Damaged);

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::{NeededStubs, OpCode, Outline, ReadOutcome, Target, WireError, op};
+use kvorum_keyspace::{Keyspace, Lookup, Marking, NotOwned, Time};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Protocol, Reply, ReplyMeter};
+use kvorum_runtime::planted::{self, Bug};
 
-use crate::command::{self, NeededStubs, OpCode, Outline, ReadOutcome, Target, WireError, op};
-use crate::group::proposal::evaluation::Evaluation;
-use crate::keyspace::{Keyspace, Lookup, Marking, NotOwned, Time};
-use crate::planted::{self, Bug};
-use crate::protocol::{Args, Protocol, Reply, ReplyMeter};
-use crate::slot::KeySlot;
+use crate::proposal::evaluation::Evaluation;
 
 /// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
 const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
@@ -76,7 +76,7 @@ impl Evaluation<'_> {
         (database, marking): (u8, Marking),
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
-        let keys = || command::keys_of(target.row, args);
+        let keys = || kvorum_command::keys_of(target.row, args);
         self.check_not_blocked(|| keys().map(KeySlot::of_key))?;
         if target.row.check_reach.is_some() {
             self.load_reach(target, args)?;
@@ -128,7 +128,7 @@ impl Evaluation<'_> {
     #[cold]
     fn load_reach(&mut self, target: Target, args: &Args<'_>) -> Result<(), NotOwned> {
         self.begin_long_work()?;
-        match command::check_reach(target.row, args) {
+        match kvorum_command::check_reach(target.row, args) {
             Ok(()) => self.scratch.load_key_slot(self.source, target.key_slot),
             Err(_) => self.scratch.load_all(self.source),
         }

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use kvorum_raft::Space;
 use tokio::time::Instant;
 
-use crate::group::memory::Evictor;
-use crate::group::proposal::{Load, Submission};
-use crate::group::proposer::admission::room::RoomState;
-use crate::group::proposer::admission::waiting::Waiting;
-use crate::group::proposer::round::Round;
-use crate::group::state_machine::GroupState;
-use crate::raft::Space;
+use crate::memory::Evictor;
+use crate::proposal::{Load, Submission};
+use crate::proposer::admission::room::RoomState;
+use crate::proposer::admission::waiting::Waiting;
+use crate::proposer::round::Round;
+use crate::state_machine::GroupState;
 
 /// Chunks below this size are proposed even when disk space is short, because the log's reserve is enough for them.
 const LARGE_BYTES_MIN: usize = 64 << 10;

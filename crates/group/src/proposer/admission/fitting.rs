@@ -13,20 +13,20 @@
 
 use std::time::Duration;
 
+use kvorum_command::op::late_sample_bytes;
+use kvorum_command::{Forecast, Outline, Peak, WireError, can_be_measured, read_keys};
+use kvorum_protocol::Reply;
+use kvorum_raft::blocking;
+use kvorum_runtime::ledger::{Grant, Part, signed};
+use kvorum_runtime::platform;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::command::op::late_sample_bytes;
-use crate::command::{Forecast, Outline, Peak, WireError, can_be_measured, read_keys};
-use crate::group::credit::{Fitting, Loan, Room, needed_bytes};
-use crate::group::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
-use crate::group::proposer::admission::Admission;
-use crate::group::proposer::admission::waiting::LARGE_BYTES_MIN;
-use crate::group::proposer::round::Round;
-use crate::ledger::{Grant, Part, signed};
-use crate::platform;
-use crate::protocol::Reply;
-use crate::raft::blocking;
+use crate::credit::{Fitting, Loan, Room, needed_bytes};
+use crate::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
+use crate::proposer::admission::Admission;
+use crate::proposer::admission::waiting::LARGE_BYTES_MIN;
+use crate::proposer::round::Round;
 
 /// The ops before an entry's last op may add the limit divided by this, unannounced.
 const UNANNOUNCED_PART: u64 = 64;

@@ -10,14 +10,14 @@
 
 use std::time::Duration;
 
+use kvorum_command::{Outline, grows, growth_bytes, replaced_bytes};
+use kvorum_raft::batch::CHUNK_BYTES_MAX;
 use tokio::time::Instant;
 
-use crate::command::{Outline, grows, growth_bytes, replaced_bytes};
-use crate::group::memory::Evictions;
-use crate::group::proposal::{Submission, reroute};
-use crate::group::proposer::admission::Admission;
-use crate::group::proposer::round::Round;
-use crate::raft::batch::CHUNK_BYTES_MAX;
+use crate::memory::Evictions;
+use crate::proposal::{Submission, reroute};
+use crate::proposer::admission::Admission;
+use crate::proposer::round::Round;
 
 /// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -7,14 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::{Outline, Peak, can_be_measured, grows};
+use kvorum_raft::batch::CHUNK_BYTES_MAX;
+use kvorum_runtime::ledger::{Grant, POLL_INTERVAL, Part};
 use tokio::time::Instant;
 
-use crate::command::{Outline, Peak, can_be_measured, grows};
-use crate::group::credit::needed_bytes;
-use crate::group::memory::{Account, MemoryAccounts};
-use crate::group::proposal::Submission;
-use crate::ledger::{Grant, POLL_INTERVAL, Part};
-use crate::raft::batch::CHUNK_BYTES_MAX;
+use crate::credit::needed_bytes;
+use crate::memory::{Account, MemoryAccounts};
+use crate::proposal::Submission;
 
 /// Every node's working room covers a smaller write. It needs no loan and no eviction, and waits without a deadline.
 pub(super) const LARGE_BYTES_MIN: u64 = 4 << 20;
@@ -141,7 +141,7 @@ impl Waiting {
 
     fn need(peak: Peak) -> Need {
         let (now, is_large) = (Instant::now(), needed_bytes(peak) > LARGE_BYTES_MIN);
-        let pause = Duration::from_millis(if is_large { crate::random::draw_u64() % PAUSE_MS_MAX } else { 0 });
+        let pause = Duration::from_millis(if is_large { kvorum_runtime::random::draw_u64() % PAUSE_MS_MAX } else { 0 });
         Need { peak, from: now + pause, is_large }
     }
 

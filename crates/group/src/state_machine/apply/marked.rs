@@ -1,11 +1,12 @@
 //! Builds the outcome of a forwarded call from its marker, on a replica that has not proposed the call. Hot path.
 
+use kvorum_command::op::DecodeError;
+use kvorum_keyspace::Marking;
+use kvorum_protocol::{Protocol, Reply};
+use kvorum_runtime::planted::{self, Bug};
+
 use super::{EntryRun, USUAL_REPLY_BYTES};
-use crate::command::op::DecodeError;
-use crate::group::outcomes::{CallOutcome, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
-use crate::keyspace::Marking;
-use crate::planted::{self, Bug};
-use crate::protocol::{Protocol, Reply};
+use crate::outcomes::{CallOutcome, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
 
 /// With a margin, so that only `OUTCOME_BYTES_MAX` decides which replies are kept.
 const KEPT_BYTES_MAX: usize = OUTCOME_BYTES_MAX + 1024;

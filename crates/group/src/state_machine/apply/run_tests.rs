@@ -1,14 +1,14 @@
 //! A read between the ops of an entry sees no later op, although those ops could form one run.
 
 use bytes::BytesMut;
+use kvorum_command::table;
+use kvorum_keyspace::{HashSecret, Keyspace, SlotState};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::cluster::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
-use crate::command::table;
-use crate::group::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, MarkerKind};
-use crate::keyspace::{HashSecret, Keyspace, SlotState};
-use crate::slot::KeySlot;
+use crate::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, MarkerKind};
 
 const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
 const PUSH: &str = "LPUSH list v";

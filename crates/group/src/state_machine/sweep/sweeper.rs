@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use kvorum_keyspace::spill::{Allowance, SegmentWriter};
+use kvorum_keyspace::{ColdSize, FETCHED_BYTES_AT_ONCE, Picked, Place, Swap, Urgency, Value};
+use kvorum_raft::pause;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Balance, POLL_INTERVAL, signed};
+use kvorum_runtime::platform;
 use rustix::io::Errno;
 use tokio::time::Instant;
 
 use super::{Sweep, SweepSettings, bytes_of};
-use crate::clock::Timestamp;
-use crate::group::state_machine::group_state::GroupState;
-use crate::keyspace::{ColdSize, FETCHED_BYTES_AT_ONCE, Picked, Place, Swap, Urgency, Value};
-use crate::ledger::{Balance, POLL_INTERVAL, signed};
-use crate::platform;
-use crate::raft::pause;
-use crate::spill::{Allowance, SegmentWriter};
+use crate::state_machine::group_state::GroupState;
 
 /// The coldest of this many sampled strings spills.
 const SAMPLE_FACTOR: usize = 8;

@@ -37,7 +37,7 @@ pub enum Part {
 use Part::{Each, Lengths, Raw, Text};
 
 impl<R: Read> Cursor<R> {
-    pub fn new(source: R) -> Self {
+    pub(crate) fn new(source: R) -> Self {
         Self {
             source,
             offset: 0,
@@ -50,31 +50,31 @@ impl<R: Read> Cursor<R> {
     }
 
     /// Starts to collect the bytes that are read.
-    pub fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.kept.clear();
         (self.expanded_bytes, self.expanded_bytes_max) = (0, Some(VALUE_BYTES_MAX));
     }
 
-    pub fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.expanded_bytes_max = None;
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], FileError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], FileError> {
         self.advance(N as u64)?;
         Ok(*self.kept.last_chunk().expect("so few bytes are read at once"))
     }
 
-    pub fn byte(&mut self) -> Result<u8, FileError> {
+    pub(crate) fn byte(&mut self) -> Result<u8, FileError> {
         self.array().map(u8::from_le_bytes)
     }
 
-    pub fn length(&mut self) -> Result<u64, FileError> {
+    pub(crate) fn length(&mut self) -> Result<u64, FileError> {
         let first = self.byte()?;
         self.length_after(first)
     }
 
     /// Reads and decompresses a string. Bytes are discarded afterwards.
-    pub fn string(&mut self) -> Result<Vec<u8>, FileError> {
+    pub(crate) fn string(&mut self) -> Result<Vec<u8>, FileError> {
         self.keep();
         self.pass_string()?;
         self.discard();
@@ -82,7 +82,7 @@ impl<R: Read> Cursor<R> {
         string.map(|string| string.into_owned()).map_err(|error| FileError::located(&error, self.offset))
     }
 
-    pub fn pass(&mut self, parts: &[Part]) -> Result<(), FileError> {
+    pub(crate) fn pass(&mut self, parts: &[Part]) -> Result<(), FileError> {
         parts.iter().try_for_each(|part| match *part {
             Text => self.pass_string(),
             Lengths(count) => (0..count).try_for_each(|_| self.length().map(drop)),
@@ -92,7 +92,7 @@ impl<R: Read> Cursor<R> {
     }
 
     /// Passes a value of a type that `read_value` reads.
-    pub fn pass_value(&mut self, kind: u8, version: Version) -> Result<(), FileError> {
+    pub(crate) fn pass_value(&mut self, kind: u8, version: Version) -> Result<(), FileError> {
         match kind {
             kinds::STRING
             | kinds::LIST_ZIPLIST
@@ -125,11 +125,11 @@ impl<R: Read> Cursor<R> {
         }
     }
 
-    pub fn pass_key_metadata(&mut self) -> Result<(), FileError> {
+    pub(crate) fn pass_key_metadata(&mut self) -> Result<(), FileError> {
         (0..self.length()?).try_for_each(|_| self.advance(4).and_then(|()| self.pass_module_items()))
     }
 
-    pub fn pass_module_items(&mut self) -> Result<(), FileError> {
+    pub(crate) fn pass_module_items(&mut self) -> Result<(), FileError> {
         loop {
             let item = match self.length()? {
                 0 => return Ok(()),
@@ -144,7 +144,7 @@ impl<R: Read> Cursor<R> {
     }
 
     /// Passes an array of Redis 8.8: a count, an optional insert position, and an index and a tagged item per element.
-    pub fn pass_array(&mut self) -> Result<(), FileError> {
+    pub(crate) fn pass_array(&mut self) -> Result<(), FileError> {
         let (count, has_position) = (self.length()?, self.length()? != 0);
         self.pass(&[Lengths(has_position.into())])?;
         (0..count).try_for_each(|_| match (self.length()?, self.length()?) {
@@ -223,7 +223,7 @@ impl<R: Read> Cursor<R> {
         Ok(())
     }
 
-    pub fn damaged(&self) -> FileError {
+    pub(crate) fn damaged(&self) -> FileError {
         FileError::Damaged { offset: self.offset }
     }
 }

@@ -19,8 +19,7 @@ mod writer;
 
 pub use super::kinds::Version;
 pub(crate) use cursor::Cursor;
-pub(crate) use format::shown_key;
-pub use format::{FileError, KEY_COUNT_FIELD};
+pub use format::{FileError, KEY_COUNT_FIELD, shown_key};
 pub use fuzzing::check_any_bytes;
 pub use index_names::IndexNames;
 pub use reader::{FileReader, Record, StoredKey};

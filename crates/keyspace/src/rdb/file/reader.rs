@@ -3,19 +3,20 @@
 use std::borrow::Cow;
 use std::io::Read;
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::cursor::{Cursor, Part};
 use super::format::{self, FileError, MAGIC_BYTES, VALUE_BYTES_MAX};
 use super::hashes::Templates;
 use super::index_names::{IndexNames, SEARCH_MODULE};
-use crate::clock::Timestamp;
-use crate::keyspace::types::hash::Field;
-use crate::keyspace::types::time_series::TimeSeries;
-use crate::keyspace::{AnyValue, HashSecret, MemberHasher, ValueType};
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules;
 use crate::rdb::read::{Element, flat_type, read_possibly_empty, read_value, walk_value};
 use crate::rdb::trailer::with_trailer;
+use crate::types::hash::Field;
+use crate::types::time_series::TimeSeries;
+use crate::{AnyValue, HashSecret, MemberHasher, ValueType};
 
 /// A list with one empty ziplist is the largest form of an empty collection.
 const EMPTY_BODY_BYTES_MAX: u64 = 14;
@@ -201,12 +202,14 @@ impl<R: Read> FileReader<R> {
 
 impl StoredKey {
     /// Whether Redis needs a module for the value.
-    pub(crate) fn is_of_module(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_module(&self) -> bool {
         self.body.first() == Some(&kinds::MODULE)
     }
 
     /// The settings, labels and links of a time series, without its samples. `None` for another type.
-    pub(crate) fn series_head(&self) -> Option<TimeSeries> {
+    #[doc(hidden)]
+    pub fn series_head(&self) -> Option<TimeSeries> {
         modules::series_head(&self.body, VALUE_BYTES_MAX, MemberHasher::new(HashSecret([0; 4])))
     }
 
@@ -221,7 +224,8 @@ impl StoredKey {
     }
 
     /// Fails exactly if [`Self::decode`] does, and is several times as fast for a flat value.
-    pub(crate) fn check(&self) -> Result<(), FileError> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), FileError> {
         let Some(value_type) = self.flat_type() else { return self.decode().map(drop) };
         let (hasher, mut hashes) = (HashSecret([0; 4]), Vec::new());
         let Ok(()) = self.walk(|element| {
@@ -237,15 +241,14 @@ impl StoredKey {
     }
 
     /// The value's type, if it is a list, set, sorted set or hash.
-    pub(crate) fn flat_type(&self) -> Option<ValueType> {
+    #[doc(hidden)]
+    pub fn flat_type(&self) -> Option<ValueType> {
         flat_type(*self.body.first()?, self.version)
     }
 
     /// Visits the elements of such a value. The inner result is that of `visit`.
-    pub(crate) fn walk<E>(
-        &self,
-        mut visit: impl FnMut(Element<'_>) -> Result<(), E>,
-    ) -> Result<Result<(), E>, FileError> {
+    #[doc(hidden)]
+    pub fn walk<E>(&self, mut visit: impl FnMut(Element<'_>) -> Result<(), E>) -> Result<Result<(), E>, FileError> {
         let (mut input, mut visited) = (Input::new(&self.body, VALUE_BYTES_MAX), Ok(()));
         let take = |element: Element<'_>| {
             visited = visit(element);
@@ -259,7 +262,8 @@ impl StoredKey {
     }
 
     /// `None` unless the value is a sound string.
-    pub(crate) fn string(&self) -> Option<Cow<'_, [u8]>> {
+    #[doc(hidden)]
+    pub fn string(&self) -> Option<Cow<'_, [u8]>> {
         Input::new(self.body.strip_prefix(&[kinds::STRING])?, VALUE_BYTES_MAX).string().ok()
     }
 

@@ -1,14 +1,15 @@
 //! Writes an RDB file as a head, any number of independent runs of keys, and an end.
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::cursor::Cursor;
 use super::format::{self, KEY_COUNT_FIELD, MAGIC_BYTES, WRITER_FIELD};
-use crate::clock::Timestamp;
-use crate::keyspace::{AnyValue, ImageKey, ValueType};
 use crate::rdb::crc::extend_crc64;
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::output::Output;
 use crate::rdb::trailer::{check_trailer, with_trailer};
 use crate::rdb::write::{append_value, write_value};
+use crate::{AnyValue, ImageKey, ValueType};
 
 /// Writes a run of keys. Memory use does not depend on the number of keys or of their elements.
 pub struct KeyWriter {

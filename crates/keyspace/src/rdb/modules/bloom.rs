@@ -5,12 +5,12 @@
 //! layer         capacity | error rate | hashes | bits per item | bits | power | bitmap | items
 //! ```
 
-use crate::keyspace::types::bloom::{BloomFilter, Growth, Layer};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, begin_string, double, string, unsigned, write_double, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::bloom::{BloomFilter, Growth, Layer};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub const BLOOM: u64 = 0x3016_E5A2_89BE_F804;
 

@@ -13,11 +13,11 @@
 //!                   count | is reversed
 //! ```
 
-use crate::keyspace::types::time_series::{Aggregator, Buckets, OpenBucket, Rule, Sample, TIME_MS_MAX, Tally};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{double, string, unsigned, write_double, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::time_series::{Aggregator, Buckets, OpenBucket, Rule, Sample, TIME_MS_MAX, Tally};
 
 const NO_BUCKET: u64 = u64::MAX;
 

@@ -4,12 +4,12 @@
 //! CMSk-TYPE 0   width | depth | total | counters      row by row, each a little-endian u32
 //! ```
 
-use crate::keyspace::types::count_min::{CountMinSketch, Dimensions};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, begin_string, string, unsigned, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::count_min::{CountMinSketch, Dimensions};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub(super) const COUNT_MIN: u64 = 0x08C4_A4F9_360F_1000;
 

@@ -5,12 +5,12 @@
 //! layer         buckets | fingerprints
 //! ```
 
-use crate::keyspace::types::cuckoo::{CuckooFilter, Dimensions, Header};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, begin_string, string, unsigned, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::cuckoo::{CuckooFilter, Dimensions, Header};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub(super) const CUCKOO: u64 = 0x3016_E5A2_8982_1404;
 

@@ -12,11 +12,11 @@
 //!          1, 1 | leading zeros (5 bits) | width - 1 (6 bits) | XOR
 //! ```
 
-use crate::keyspace::types::time_series::Sample;
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{begin_string, string, unsigned, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::time_series::Sample;
 
 /// The width of an interval's change, by the number of ones ahead of it.
 const CHANGE_WIDTHS: [u32; 7] = [0, 5, 8, 11, 15, 32, 64];

@@ -7,13 +7,13 @@
 
 use std::borrow::Cow;
 
-use crate::keyspace::types::json::{Document, Text, TextError};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::cbor;
 use crate::rdb::error::DumpError;
 use crate::rdb::input::Input;
 use crate::rdb::modules::items::{END, begin, begin_string, string};
 use crate::rdb::output::Output;
+use crate::types::json::{Document, Text, TextError};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub const JSON_TEXT: u64 = 0x45E2_5238_DF91_2C03;
 pub const JSON_CBOR: u64 = 0x45E2_5238_DF91_2C04;

@@ -7,12 +7,12 @@
 //! Some releases of Redis do not merge a digest's only observation, and save it as buffered, without its centroid. It
 //! is the minimum. Such a Redis loads it with a weight of 0, so its later files have a weight that is 1 short.
 
-use crate::keyspace::types::t_digest::{COMPRESSION_MAX, Centroid, Figures, Summary, TDigest};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, double, unsigned, write_double, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::t_digest::{COMPRESSION_MAX, Centroid, Figures, Summary, TDigest};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub const T_DIGEST: u64 = 0x4C32_12F9_360F_1000;
 /// A double with its opcode.

@@ -15,11 +15,6 @@
 //! § As in Redis, a file has the source and the rules, and a payload of DUMP does not. RESTORE keeps any that it finds,
 //! which is how an import carries them. They count only while the other key names this one back.
 
-use crate::keyspace::types::time_series::{
-    Direction, DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, LINKED_KEY_BYTES_MAX, RULE_COUNT_MAX, Sample,
-    Settings, TIME_MS_MAX, TimeSeries,
-};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
@@ -28,6 +23,11 @@ use crate::rdb::modules::gorilla;
 use crate::rdb::modules::items::{END, begin, begin_string, double, string, unsigned, write_double, write_unsigned};
 use crate::rdb::modules::value::ReadFn;
 use crate::rdb::output::Output;
+use crate::types::time_series::{
+    Direction, DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, LINKED_KEY_BYTES_MAX, RULE_COUNT_MAX, Sample,
+    Settings, TIME_MS_MAX, TimeSeries,
+};
+use crate::{Collection, MemberHasher, ValueType};
 
 /// The id of version 0.
 const TIME_SERIES: u64 = 0x4D20_C1F9_360F_1000;

@@ -9,12 +9,12 @@
 //! Redis cuts an item at its first zero byte when it saves it, and then leaves the fingerprint and the length of the
 //! whole item in the heap. So these two are not checked, and two items may be equal.
 
-use crate::keyspace::types::top_k::{Dimensions, Leader, TopK, fingerprint_of};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, begin_string, double, string, unsigned, write_double, write_unsigned};
 use crate::rdb::output::Output;
+use crate::types::top_k::{Dimensions, Leader, TopK, fingerprint_of};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub const TOP_K: u64 = 0x4E8A_4AF9_360F_1000;
 const ENTRY_BYTES: usize = 24;

@@ -1,6 +1,5 @@
 //! Which modules' values can be read, by their ids.
 
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::cbor;
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
@@ -9,6 +8,7 @@ use crate::rdb::modules::items::{END, string};
 use crate::rdb::modules::time_series::SERIES_FORMATS;
 use crate::rdb::modules::vector_set;
 use crate::rdb::modules::{bloom, count_min, cuckoo, json, t_digest, top_k};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub type ReadFn = fn(&mut Input<'_>, MemberHasher) -> Result<Collection, DumpError>;
 

@@ -14,8 +14,8 @@ use std::ops::RangeInclusive;
 
 use smallvec::SmallVec;
 
-use crate::keyspace::Dice;
-use crate::keyspace::types::vector_set::{Metric, Settings, StoredVector};
+use crate::Dice;
+use crate::types::vector_set::{Metric, Settings, StoredVector};
 
 /// A new node chooses at most this many neighbours in each layer, whatever the set's M.
 const CHOSEN_MAX: usize = 16;
@@ -178,7 +178,7 @@ impl<'a> Linker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::types::vector_set::Quantization;
+    use crate::types::vector_set::Quantization;
 
     #[test]
     fn links_are_reciprocal_distinct_and_bounded_and_reach_every_node() {

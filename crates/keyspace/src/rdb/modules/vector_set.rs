@@ -9,13 +9,13 @@
 //! Links are skipped when a set is read, and made anew when it is written (`vector_links.rs`). They are written in
 //! version 0, which every Redis 8 reads.
 
-use crate::keyspace::types::vector_set::{M_DEFAULT, Quantization, Settings, StoredVector, VectorSet};
-use crate::keyspace::{Collection, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::modules::items::{END, begin, begin_string, string, unsigned, write_unsigned};
 use crate::rdb::modules::vector_links::Linker;
 use crate::rdb::output::Output;
+use crate::types::vector_set::{M_DEFAULT, Quantization, Settings, StoredVector, VectorSet};
+use crate::{Collection, MemberHasher, ValueType};
 
 pub const VECTOR_SET: u64 = 0xBDE7_2DA2_BB1E_B400;
 const HAS_MATRIX: u64 = 1;

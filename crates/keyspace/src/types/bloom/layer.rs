@@ -9,7 +9,7 @@ use std::f64::consts::LN_2;
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::murmur::murmur_hash_64a;
+use crate::murmur::murmur_hash_64a;
 
 pub const LAYER_BYTES: usize = 53;
 /// The smallest error rate that a double can hold needs this many.
@@ -50,6 +50,7 @@ impl Layer {
         Self { bit_count, item_count: 0, error_rate, bits_per_item, hash_count, capacity, power: 0 }
     }
 
+    #[doc(hidden)]
     pub fn bitmap_bytes(&self) -> usize {
         (self.bit_count / 8) as usize
     }

@@ -5,4 +5,4 @@ mod sketch;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use sketch::{CountMinSketch, DEPTH_MAX, Dimensions, SKETCH_BYTES_MAX};
+pub use sketch::{CountMinSketch, DEPTH_MAX, Dimensions, SKETCH_BYTES_MAX};

@@ -9,46 +9,46 @@ use std::cell::Cell;
 
 use bytes::Buf;
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::murmur::murmur_hash_2;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::pages::{PAGE_BYTES, SparseArray, figures, put_figures};
+use crate::collection::{Collection, CollectionType};
+use crate::murmur::murmur_hash_2;
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::pages::{PAGE_BYTES, SparseArray, figures, put_figures};
 
 /// No command loads a sketch in pieces, so an import must fit it into one RESTORE.
-pub(crate) const SKETCH_BYTES_MAX: usize = 256 << 20;
+pub const SKETCH_BYTES_MAX: usize = 256 << 20;
 /// Every item is hashed once for each row.
-pub(crate) const DEPTH_MAX: u32 = 1024;
+pub const DEPTH_MAX: u32 = 1024;
 const COUNTER_BYTES: usize = size_of::<u32>();
 
 #[derive(Debug, Clone)]
-pub(crate) struct CountMinSketch(Collection);
+pub struct CountMinSketch(Collection);
 
 /// Always within the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Dimensions {
+pub struct Dimensions {
     width: u32,
     depth: u32,
 }
 
 impl Dimensions {
     /// `None` if a number is 0 or passes a limit.
-    pub(crate) fn new([width, depth]: [u64; 2]) -> Option<Self> {
+    pub fn new([width, depth]: [u64; 2]) -> Option<Self> {
         let fits = (1..=DEPTH_MAX.into()).contains(&depth)
             && (1..=(SKETCH_BYTES_MAX / COUNTER_BYTES) as u64 / depth).contains(&width);
         fits.then_some(Self { width: width as u32, depth: depth as u32 })
     }
 
-    pub(crate) fn width(self) -> u32 {
+    pub fn width(self) -> u32 {
         self.width
     }
 
-    pub(crate) fn depth(self) -> u32 {
+    pub fn depth(self) -> u32 {
         self.depth
     }
 
     /// Including the pages that are not stored.
-    pub(crate) fn counter_bytes(self) -> usize {
+    pub fn counter_bytes(self) -> usize {
         self.width as usize * self.depth as usize * COUNTER_BYTES
     }
 
@@ -64,34 +64,34 @@ impl Dimensions {
 }
 
 impl CountMinSketch {
-    pub(crate) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Sets up a sketch that does not exist yet. `counters` may be fewer than it has; the others are 0.
-    pub(crate) fn create(&mut self, dimensions: Dimensions, total: u64, counters: &[u8]) {
+    pub fn create(&mut self, dimensions: Dimensions, total: u64, counters: &[u8]) {
         self.set_figures(dimensions, total);
         dimensions.array().write(self.0.part_mut(0), 0, counters);
     }
 
-    pub(crate) fn dimensions(&self) -> Dimensions {
+    pub fn dimensions(&self) -> Dimensions {
         let mut bytes = figures(self.tree(), 0);
         Dimensions { width: bytes.get_u32_le(), depth: bytes.get_u32_le() }
     }
 
     /// The sum of all increments. As in Redis, it wraps around.
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         (&figures(self.tree(), 0)[2 * size_of::<u32>()..]).get_u64_le()
     }
 
-    pub(crate) fn estimate(&self, item: &[u8]) -> u32 {
+    pub fn estimate(&self, item: &[u8]) -> u32 {
         let dimensions = self.dimensions();
         let counter_at = |offset| dimensions.array().rest_of_page(self.tree(), offset).get_u32_le();
         dimensions.offsets(item).map(counter_at).fold(u32::MAX, u32::min)
     }
 
     /// Returns the item's new estimate. A counter stays at its maximum once it has reached it.
-    pub(crate) fn increase(&mut self, item: &[u8], increment: u64) -> u32 {
+    pub fn increase(&mut self, item: &[u8], increment: u64) -> u32 {
         if increment == 0 {
             return self.estimate(item);
         }
@@ -110,7 +110,7 @@ impl CountMinSketch {
 
     /// Makes a sketch that does not exist yet the weighted sum of `sources`, which all have these dimensions. `None` if
     /// a counter or the total would be negative or overflow. As in Redis, partial sums may be any i64.
-    pub(crate) fn with_sum(mut self, dimensions: Dimensions, sources: &[(Self, i64)]) -> Option<Self> {
+    pub fn with_sum(mut self, dimensions: Dimensions, sources: &[(Self, i64)]) -> Option<Self> {
         let add = |sum: i64, (source, weight): &(Self, i64)| {
             sum.checked_add((i128::from(source.total()) * i128::from(*weight)).try_into().ok()?)
         };
@@ -134,12 +134,12 @@ impl CountMinSketch {
     }
 
     /// The bytes of all counters, in pieces.
-    pub(crate) fn counters(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn counters(&self) -> impl Iterator<Item = &[u8]> {
         let array = self.dimensions().array();
         array.read(self.tree(), 0..array.bytes)
     }
 
-    pub(crate) fn missing_page_count(&self) -> usize {
+    pub fn missing_page_count(&self) -> usize {
         self.dimensions().array().page_count() - (self.tree().len() - 1)
     }
 

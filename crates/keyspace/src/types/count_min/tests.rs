@@ -1,8 +1,8 @@
 //! Compares sketches with plain tables of counters, and with exact counts.
 
 use super::*;
-use crate::keyspace::murmur::murmur_hash_2;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::murmur::murmur_hash_2;
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 fn empty() -> CountMinSketch {
     Collection::new(ValueType::CountMin, MemberHasher::new(HashSecret([1; 4]))).into()

@@ -5,27 +5,27 @@
 
 use std::ops::Range;
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::murmur::murmur_hash_64a;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::cuckoo::header::{Header, Layer};
-use crate::keyspace::types::pages::{PAGE_BYTES, figures, put_figures};
+use crate::collection::{Collection, CollectionType};
+use crate::murmur::murmur_hash_64a;
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::cuckoo::header::{Header, Layer};
+use crate::types::pages::{PAGE_BYTES, figures, put_figures};
 
 pub(super) const FREE: u8 = 0;
 
 #[derive(Debug, Clone)]
-pub(crate) struct CuckooFilter(Collection);
+pub struct CuckooFilter(Collection);
 
 /// An item's byte, with a number whose lowest bits name the first of its two buckets in each layer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Fingerprint {
+pub struct Fingerprint {
     pub(super) byte: u8,
     pub(super) bucket: u64,
 }
 
 impl Fingerprint {
-    pub(crate) fn of(item: &[u8]) -> Self {
+    pub fn of(item: &[u8]) -> Self {
         let hash = murmur_hash_64a(item, 0);
         Self { byte: (hash % 255 + 1) as u8, bucket: hash }
     }
@@ -62,26 +62,26 @@ impl Layer {
 }
 
 impl CuckooFilter {
-    pub(crate) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Sets up a filter that does not exist yet, with empty layers. `None` if the header is not sound.
-    pub(crate) fn create(&mut self, header: Header) -> Option<()> {
+    pub fn create(&mut self, header: Header) -> Option<()> {
         header.is_sound().then(|| self.set_header(&header))
     }
 
     #[inline]
-    pub(crate) fn header(&self) -> Header {
+    pub fn header(&self) -> Header {
         Header::decode(figures(self.tree(), 0)).expect("the stored header is whole")
     }
 
-    pub(crate) fn contains(&self, fingerprint: Fingerprint) -> bool {
+    pub fn contains(&self, fingerprint: Fingerprint) -> bool {
         self.header().layers().any(|layer| layer.find(self.tree(), fingerprint, fingerprint.byte).is_some())
     }
 
     /// As in Redis, a fingerprint whose two buckets are the same one counts twice.
-    pub(crate) fn count(&self, fingerprint: Fingerprint) -> usize {
+    pub fn count(&self, fingerprint: Fingerprint) -> usize {
         let count_in = |layer: Layer, bucket| {
             let offset = layer.bucket_offset(bucket);
             let bytes = layer.array.read(self.tree(), offset..offset + layer.bucket_size).flatten();
@@ -92,21 +92,21 @@ impl CuckooFilter {
     }
 
     /// A range of a layer's bytes, in pieces.
-    pub(crate) fn read_layer(&self, index: usize, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    pub fn read_layer(&self, index: usize, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         self.header().layer(index).array.read(self.tree(), range)
     }
 
     /// Overwrites bytes of a layer. They must lie within it.
-    pub(crate) fn write_layer(&mut self, index: usize, offset: usize, bytes: &[u8]) {
+    pub fn write_layer(&mut self, index: usize, offset: usize, bytes: &[u8]) {
         self.header().layer(index).array.write(self.tree_mut(), offset, bytes);
     }
 
-    pub(crate) fn stored_page_count(&self) -> usize {
+    pub fn stored_page_count(&self) -> usize {
         self.tree().len().saturating_sub(1)
     }
 
     /// The most pages that compactions can store, by moving the present fingerprints into older layers.
-    pub(crate) fn compacted_pages_max(&self) -> usize {
+    pub fn compacted_pages_max(&self) -> usize {
         let header = self.header();
         let older_count: usize = header.layers().rev().skip(1).map(|layer| layer.array.page_count()).sum();
         let stored_in = |index| header.layer(index).array.stored_ranks(self.tree()).len();

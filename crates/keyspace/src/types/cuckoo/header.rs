@@ -9,36 +9,36 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::types::pages::SparseArray;
+use crate::types::pages::SparseArray;
 
 /// The most bytes of all layers together. A filter of this size can still be imported from a backup.
-pub(crate) const FILTER_BYTES_MAX: usize = 2_000_000_000;
-pub(crate) const LAYER_COUNT_MAX: usize = 1024;
+pub const FILTER_BYTES_MAX: usize = 2_000_000_000;
+pub const LAYER_COUNT_MAX: usize = 1024;
 /// Redis's ranges.
-pub(crate) const BUCKET_SIZES: RangeInclusive<u16> = 1..=255;
-pub(crate) const DISPLACEMENT_COUNTS: RangeInclusive<u16> = 1..=u16::MAX;
-pub(crate) const EXPANSIONS: RangeInclusive<u16> = 0..=32768;
-pub(crate) const HEADER_BYTES: usize = 38;
+pub const BUCKET_SIZES: RangeInclusive<u16> = 1..=255;
+pub const DISPLACEMENT_COUNTS: RangeInclusive<u16> = 1..=u16::MAX;
+pub const EXPANSIONS: RangeInclusive<u16> = 0..=32768;
+pub const HEADER_BYTES: usize = 38;
 
 /// What never changes in a filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Dimensions {
+pub struct Dimensions {
     /// Of the first layer.
-    pub(crate) bucket_count: u64,
-    pub(crate) bucket_size: u16,
+    pub bucket_count: u64,
+    pub bucket_size: u16,
     /// The most fingerprints that one item may displace; MAXITERATIONS.
-    pub(crate) displacement_count: u16,
+    pub displacement_count: u16,
     /// Each layer has this many times the buckets of the layer before. 0 if the filter does not scale.
-    pub(crate) expansion: u16,
+    pub expansion: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Header {
-    pub(crate) dimensions: Dimensions,
-    pub(crate) layer_count: usize,
-    pub(crate) item_count: u64,
+pub struct Header {
+    pub dimensions: Dimensions,
+    pub layer_count: usize,
+    pub item_count: u64,
     /// Since the last compaction.
-    pub(crate) delete_count: u64,
+    pub delete_count: u64,
 }
 
 /// Where one layer's buckets are.
@@ -51,12 +51,12 @@ pub(super) struct Layer {
 }
 
 impl Header {
-    pub(crate) fn new(dimensions: Dimensions) -> Self {
+    pub fn new(dimensions: Dimensions) -> Self {
         Self { dimensions, layer_count: 1, item_count: 0, delete_count: 0 }
     }
 
     /// Whether the figures, which may be a client's, are safe to work with and within the limits.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub fn is_sound(&self) -> bool {
         let Dimensions { bucket_count, bucket_size, displacement_count, expansion } = self.dimensions;
         // § Only in a layer whose bucket count is a power of two does each bucket of a pair lead back to the other.
         bucket_count.is_power_of_two()
@@ -71,17 +71,17 @@ impl Header {
         self.dimensions.bucket_count.saturating_mul(u64::from(self.dimensions.expansion).saturating_pow(index as u32))
     }
 
-    pub(crate) fn layer_bytes(&self, index: usize) -> usize {
+    pub fn layer_bytes(&self, index: usize) -> usize {
         (self.bucket_count(index) as usize).saturating_mul(self.dimensions.bucket_size.into())
     }
 
     /// The bytes of all layers, including the pages that are not stored.
-    pub(crate) fn table_bytes(&self) -> usize {
+    pub fn table_bytes(&self) -> usize {
         (0..self.layer_count).map(|index| self.layer_bytes(index)).fold(0, usize::saturating_add)
     }
 
     /// Whether the deletions, with `more` further ones, exceed a tenth of the items of a filter with several layers.
-    pub(crate) fn is_compaction_due(&self, more: u64) -> bool {
+    pub fn is_compaction_due(&self, more: u64) -> bool {
         let (delete_count, item_count) = (self.delete_count.saturating_add(more), self.item_count.saturating_sub(more));
         self.layer_count > 1 && delete_count as f64 > item_count as f64 * 0.1
     }
@@ -104,7 +104,7 @@ impl Header {
 
     /// `None` if there are too few or too many bytes. The figures are not checked.
     #[inline]
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut bytes = &<&[u8; HEADER_BYTES]>::try_from(bytes).ok()?[..];
         let [item_count, bucket_count, delete_count, layer_count] = [(); 4].map(|()| bytes.get_u64_le());
         let [bucket_size, displacement_count, expansion] = [(); 3].map(|()| bytes.get_u16_le());
@@ -113,7 +113,7 @@ impl Header {
     }
 
     #[inline]
-    pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
+    pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let Dimensions { bucket_count, bucket_size, displacement_count, expansion } = self.dimensions;
         let mut bytes = [0; HEADER_BYTES];
         let mut out = &mut bytes[..];

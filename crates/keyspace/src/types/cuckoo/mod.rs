@@ -9,10 +9,10 @@ mod header;
 mod tests;
 mod write;
 
-pub(crate) use filter::{CuckooFilter, Fingerprint};
+pub use filter::{CuckooFilter, Fingerprint};
 #[cfg(fuzzing)]
-pub(crate) use header::HEADER_BYTES;
-pub(crate) use header::{
+pub use header::HEADER_BYTES;
+pub use header::{
     BUCKET_SIZES, DISPLACEMENT_COUNTS, Dimensions, EXPANSIONS, FILTER_BYTES_MAX, Header, LAYER_COUNT_MAX,
 };
-pub(crate) use write::{Insertion, PROBE_COUNT_MAX};
+pub use write::{Insertion, PROBE_COUNT_MAX};

@@ -1,8 +1,8 @@
 //! Compares filters with the multiset of the items that they were given.
 
 use super::*;
-use crate::keyspace::types::pages::PAGE_BYTES;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::types::pages::PAGE_BYTES;
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 fn filter_of(dimensions: Dimensions) -> CuckooFilter {
     let mut filter = CuckooFilter::from(Collection::new(ValueType::Cuckoo, MemberHasher::new(HashSecret([1; 4]))));

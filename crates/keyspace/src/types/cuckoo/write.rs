@@ -5,14 +5,14 @@
 
 use std::cell::Cell;
 
-use crate::keyspace::types::cuckoo::filter::{CuckooFilter, FREE, Fingerprint};
-use crate::keyspace::types::cuckoo::header::{Header, Layer};
+use crate::types::cuckoo::filter::{CuckooFilter, FREE, Fingerprint};
+use crate::types::cuckoo::header::{Header, Layer};
 
 /// The most probes of one command. They can take half a minute.
-pub(crate) const PROBE_COUNT_MAX: usize = 1 << 27;
+pub const PROBE_COUNT_MAX: usize = 1 << 27;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Insertion {
+pub enum Insertion {
     Inserted,
     /// The filter does not scale.
     Full,
@@ -22,7 +22,7 @@ pub(crate) enum Insertion {
 
 impl CuckooFilter {
     /// Stores at most one new page, and adds its work to `probe_count`. A refusal leaves the filter as it was.
-    pub(crate) fn insert(&mut self, fingerprint: Fingerprint, probe_count: &mut usize) -> Insertion {
+    pub fn insert(&mut self, fingerprint: Fingerprint, probe_count: &mut usize) -> Insertion {
         let mut header = self.header();
         let is_placed = header.layers().rev().any(|layer| self.place(layer, fingerprint, probe_count))
             || self.displace(&header, fingerprint, probe_count);
@@ -43,7 +43,7 @@ impl CuckooFilter {
     }
 
     /// Removes one copy of the fingerprint, and compacts the filter if that is due. False if there is no copy.
-    pub(crate) fn remove(&mut self, fingerprint: Fingerprint) -> bool {
+    pub fn remove(&mut self, fingerprint: Fingerprint) -> bool {
         let mut header = self.header();
         let find = |layer: Layer| Some((layer, layer.find(self.tree(), fingerprint, fingerprint.byte)?));
         let Some((layer, offset)) = header.layers().rev().find_map(find) else { return false };
@@ -60,7 +60,7 @@ impl CuckooFilter {
     }
 
     /// Moves as many fingerprints as possible into older layers, and drops the newest layers if they end up empty.
-    pub(crate) fn compact(&mut self) {
+    pub fn compact(&mut self) {
         self.compact_from(0);
     }
 

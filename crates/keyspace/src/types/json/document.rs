@@ -6,16 +6,16 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::ops::Range;
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::json::layout::{CHILDREN, FIGURES, NAMES, NUMBER_BYTES, ROOT, Spread, decode, encode};
-use crate::keyspace::types::json::node::Node;
-use crate::keyspace::types::json::scan;
+use crate::collection::{Collection, CollectionType};
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::json::layout::{CHILDREN, FIGURES, NAMES, NUMBER_BYTES, ROOT, Spread, decode, encode};
+use crate::types::json::node::Node;
+use crate::types::json::scan;
 
 /// § A longer array or object is spread, and stays so. These limits shape the stored trees, so they are constants.
 const ROOT_TEXT_BYTES_MAX: usize = 3072;
-pub(crate) const CHILD_TEXT_BYTES_MAX: usize = 512;
+pub const CHILD_TEXT_BYTES_MAX: usize = 512;
 const ROOT_PIECE_BYTES: usize = 1024;
 
 #[derive(Debug, Clone)]
@@ -44,6 +44,7 @@ struct Editor<'a> {
 
 impl Document {
     /// Panics if no root has been set.
+    #[doc(hidden)]
     pub fn root(&self) -> Node<'_> {
         let pieces = self.trees.part(ROOT);
         let value = match pieces.len() {
@@ -54,10 +55,12 @@ impl Document {
     }
 
     /// The length of the document's text, plus a few bytes for each spread container.
+    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.trees.part(ROOT).iter().map(<[u8]>::len).sum::<usize>() + figures(&self.trees).1
     }
 
+    #[doc(hidden)]
     pub fn set_root(&mut self, mut text: &[u8]) {
         *self = Collection::new(Self::TYPE, self.trees.hasher()).into();
         *self.trees.part_mut(ROOT) = if text.len() <= ROOT_TEXT_BYTES_MAX {
@@ -68,6 +71,7 @@ impl Document {
     }
 
     /// Panics if the location does not exist. For an insertion it may be just behind the last child.
+    #[doc(hidden)]
     pub fn change(&mut self, location: &[u32], change: &Change) {
         match (Spread::of(self.root().value), location, change) {
             (_, [], Change::Replace(text)) => self.set_root(text),

@@ -1,10 +1,10 @@
 //! How much memory a client's JSON takes to parse and to store, found without parsing it.
 
-use crate::keyspace::types::json::document::CHILD_TEXT_BYTES_MAX;
-use crate::keyspace::types::json::text::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
+use crate::types::json::document::CHILD_TEXT_BYTES_MAX;
+use crate::types::json::text::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
 
 /// The most that a byte of text takes in a document. The worst case is a spread object of short members.
-pub(crate) const STORED_PER_TEXT_BYTE: u64 = 10;
+pub const STORED_PER_TEXT_BYTE: u64 = 10;
 /// `1e15` is written out in canonical text, so a number with an exponent can grow by this much.
 const EXPONENT_GROWTH_BYTES: u64 = 16;
 /// What a child of a spread container takes beside its text, and a member's element in `NAMES` beside its label.
@@ -15,7 +15,7 @@ const OPEN_MEMBER_BYTES: u64 = 128;
 
 /// Upper bounds for one JSON value. They hold for malformed text too.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Footprint {
+pub struct Footprint {
     /// The length of its canonical text.
     pub text_bytes: u64,
     pub stored_bytes: u64,

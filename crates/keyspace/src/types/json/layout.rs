@@ -15,8 +15,8 @@
 
 use std::ops::Range;
 
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::json::scan::label_len;
+use crate::tree::Tree;
+use crate::types::json::scan::label_len;
 
 pub const ROOT: usize = 0;
 pub const CHILDREN: usize = 1;

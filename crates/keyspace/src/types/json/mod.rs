@@ -18,9 +18,8 @@ mod number;
 mod scan;
 mod text;
 
-pub(crate) use document::CHILD_TEXT_BYTES_MAX;
-pub use document::{Change, Document};
-pub(crate) use footprint::{Footprint, STORED_PER_TEXT_BYTE};
+pub use document::{CHILD_TEXT_BYTES_MAX, Change, Document};
+pub use footprint::{Footprint, STORED_PER_TEXT_BYTE};
 pub use node::{Child, Kind, Node};
 pub use number::Number;
 pub use scan::string_len;

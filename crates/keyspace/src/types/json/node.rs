@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 
-use crate::keyspace::collection::Collection;
-use crate::keyspace::tree::Elements;
-use crate::keyspace::types::json::layout::{CHILDREN, NAMES, NUMBER_BYTES, Spread};
-use crate::keyspace::types::json::number::Number;
-use crate::keyspace::types::json::scan::child_at;
-use crate::keyspace::types::json::text::unquote;
+use crate::collection::Collection;
+use crate::tree::Elements;
+use crate::types::json::layout::{CHILDREN, NAMES, NUMBER_BYTES, Spread};
+use crate::types::json::number::Number;
+use crate::types::json::scan::child_at;
+use crate::types::json::text::unquote;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Node<'a> {
@@ -42,10 +42,12 @@ pub enum Children<'a> {
 
 impl<'a> Node<'a> {
     /// `text` must be canonical.
+    #[doc(hidden)]
     pub fn of_text(text: &'a [u8]) -> Self {
         Self { value: text, trees: None }
     }
 
+    #[doc(hidden)]
     pub fn kind(self) -> Kind {
         match self.value[0] {
             b'n' => Kind::Null,
@@ -57,32 +59,39 @@ impl<'a> Node<'a> {
         }
     }
 
+    #[doc(hidden)]
     pub fn is_container(self) -> bool {
         matches!(self.kind(), Kind::Array | Kind::Object)
     }
 
+    #[doc(hidden)]
     pub fn is_true(self) -> bool {
         self.value == b"true"
     }
 
+    #[doc(hidden)]
     pub fn number(self) -> Option<Number> {
         Number::read(self.value)
     }
 
+    #[doc(hidden)]
     pub fn string(self) -> Option<Cow<'a, str>> {
         (self.kind() == Kind::String).then(|| unquote(self.value))
     }
 
     /// The most bytes that are scanned to read a scalar or to find a child.
+    #[doc(hidden)]
     pub fn scanned_bytes(self) -> usize {
         self.value.len()
     }
 
     /// Whether the value's children are elements of trees, rather than text.
-    pub(crate) fn is_spread(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_spread(self) -> bool {
         self.spread().is_some()
     }
 
+    #[doc(hidden)]
     pub fn child_count(self) -> usize {
         match self.spread() {
             Some((container, trees)) => container.ranks(trees.part(CHILDREN)).len(),
@@ -91,6 +100,7 @@ impl<'a> Node<'a> {
     }
 
     /// A scalar has none.
+    #[doc(hidden)]
     pub fn children(self) -> Children<'a> {
         match self.spread() {
             Some((container, trees)) => {
@@ -102,6 +112,7 @@ impl<'a> Node<'a> {
     }
 
     /// The index and the value of the object's member with this label.
+    #[doc(hidden)]
     pub fn member(self, label: &[u8]) -> Option<(usize, Self)> {
         let Some((container, trees)) = self.spread() else {
             let found = self.children().enumerate().find(|(_, child)| child.label == label);
@@ -113,6 +124,7 @@ impl<'a> Node<'a> {
     }
 
     /// Hands the value's canonical text to `sink` in pieces, until that fails.
+    #[doc(hidden)]
     pub fn write<E>(self, sink: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let Some((container, _)) = self.spread() else { return sink(self.value) };
         sink(&[container.bracket])?;
@@ -126,6 +138,7 @@ impl<'a> Node<'a> {
         sink(if container.is_object() { b"}" } else { b"]" })
     }
 
+    #[doc(hidden)]
     pub fn to_text(self) -> Vec<u8> {
         let mut text = Vec::new();
         let Ok(()) = self.write::<Infallible>(&mut |piece| {
@@ -136,6 +149,7 @@ impl<'a> Node<'a> {
     }
 
     /// The length of the value's text; `None` as soon as it is known to exceed `bytes_max`.
+    #[doc(hidden)]
     pub fn text_len(self, bytes_max: usize) -> Option<usize> {
         let mut len = 0;
         let counted = self.write(&mut |piece| {
@@ -152,6 +166,7 @@ impl<'a> Node<'a> {
 
 impl<'a> Child<'a> {
     /// Panics unless the child is a member of an object.
+    #[doc(hidden)]
     pub fn name(self) -> Cow<'a, str> {
         unquote(&self.label[..self.label.len() - 1])
     }

@@ -12,10 +12,10 @@ use serde::Serialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use smallvec::SmallVec;
 
-use crate::keyspace::murmur::murmur_hash_64a;
-use crate::keyspace::types::json::node::Node;
-use crate::keyspace::types::json::number::Number;
-use crate::keyspace::types::json::scan::string_len;
+use crate::murmur::murmur_hash_64a;
+use crate::types::json::node::Node;
+use crate::types::json::number::Number;
+use crate::types::json::scan::string_len;
 
 /// How deeply arrays and objects may nest. serde_json enforces the same limit while it parses.
 pub const DEPTH_MAX: usize = 127;

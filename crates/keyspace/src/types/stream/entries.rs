@@ -5,8 +5,8 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 
 /// Longer field names are not shared, which bounds how much larger an entry is than its element.
 const SHARED_NAMES_BYTES_MAX: usize = 1024;

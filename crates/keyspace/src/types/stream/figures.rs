@@ -2,9 +2,9 @@
 //!
 //! XSETID and XGROUP let a client set the counters to any value, so arithmetic on them wraps.
 
-use crate::keyspace::types::stream::groups::ConsumerGroup;
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use crate::types::stream::groups::ConsumerGroup;
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {

@@ -1,8 +1,9 @@
 //! A stream's consumer groups and their consumers.
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 
 /// A copy of a group's state. [`Stream::set_group`] stores changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +31,8 @@ pub struct ConsumerNumber(pub(super) u64);
 
 impl ConsumerGroup {
     /// The owner of the pending entries that XNACK has released. Its name is empty, and it is none of the consumers.
-    pub(crate) fn nobody(&self) -> ConsumerNumber {
+    #[doc(hidden)]
+    pub fn nobody(&self) -> ConsumerNumber {
         ConsumerNumber(self.number)
     }
 }

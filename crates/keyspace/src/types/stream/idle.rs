@@ -5,20 +5,23 @@
 //!
 //! § The queue holds every pending entry that the stream still has. It may lack those that were deleted.
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::stream::groups::ConsumerGroup;
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
-use crate::keyspace::types::stream::pending::Pending;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::types::stream::groups::ConsumerGroup;
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use crate::types::stream::pending::Pending;
 
 impl Stream {
-    pub(crate) fn has_idle_queue(&self, group: &ConsumerGroup) -> bool {
+    #[doc(hidden)]
+    pub fn has_idle_queue(&self, group: &ConsumerGroup) -> bool {
         let queues = self.part(Part::Idle);
         !queues.is_empty() && queues.find(Packer::default().number(group.number).as_bytes()).is_ok()
     }
 
     /// Gives the group an idle queue unless it has one, and says whether the queue is new. Needs feature level 3.
-    pub(crate) fn start_idle_queue(&mut self, group: &ConsumerGroup) -> bool {
+    #[doc(hidden)]
+    pub fn start_idle_queue(&mut self, group: &ConsumerGroup) -> bool {
         if self.has_idle_queue(group) {
             return false;
         }
@@ -32,7 +35,8 @@ impl Stream {
     }
 
     /// The queue's entries that were delivered at `time` or before. A released entry counts as delivered at time 0.
-    pub(crate) fn idle_since(&self, group: &ConsumerGroup, time: Timestamp) -> impl ExactSizeIterator<Item = Pending> {
+    #[doc(hidden)]
+    pub fn idle_since(&self, group: &ConsumerGroup, time: Timestamp) -> impl ExactSizeIterator<Item = Pending> {
         let rank_of = |tick| self.part(Part::Idle).lower_bound(prefix(group, tick).as_bytes());
         let end_tick = u64::try_from(time.as_ms()).map_or(0, |ms| ms + 2);
         self.part(Part::Idle).range(rank_of(0)..rank_of(end_tick)).map(|element| {
@@ -43,17 +47,20 @@ impl Stream {
     }
 
     /// The earliest time for which [`Self::idle_since`] has an entry.
-    pub(crate) fn earliest_delivery(&self, group: &ConsumerGroup) -> Option<Timestamp> {
+    #[doc(hidden)]
+    pub fn earliest_delivery(&self, group: &ConsumerGroup) -> Option<Timestamp> {
         self.idle_since(group, Timestamp(i64::MAX)).next().map(|first| first.delivered_at.max(Timestamp(0)))
     }
 
     /// Makes an entry pending without an owner, behind those that were released earlier. Needs feature level 3.
-    pub(crate) fn release(&mut self, group: &ConsumerGroup, id: StreamId, deliveries: i64) {
+    #[doc(hidden)]
+    pub fn release(&mut self, group: &ConsumerGroup, id: StreamId, deliveries: i64) {
         self.start_idle_queue(group);
         self.set_pending(group, Pending { id, owner: group.nobody(), delivered_at: Timestamp(0), deliveries });
     }
 
-    pub(crate) fn released_count(&self, group: &ConsumerGroup) -> usize {
+    #[doc(hidden)]
+    pub fn released_count(&self, group: &ConsumerGroup) -> usize {
         self.owned_ids(group.nobody(), StreamId::ZERO).len()
     }
 
@@ -65,7 +72,8 @@ impl Stream {
     }
 
     /// The entry stays pending.
-    pub(crate) fn leave_idle_queue(&mut self, group: &ConsumerGroup, id: StreamId) {
+    #[doc(hidden)]
+    pub fn leave_idle_queue(&mut self, group: &ConsumerGroup, id: StreamId) {
         if let Some((pending, turn)) = self.pending_with_turn(group, id) {
             self.remove_sorted(Part::Idle, prefix(group, tick_of(group, pending)).number(turn).id(id));
         }

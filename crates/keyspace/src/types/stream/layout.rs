@@ -31,10 +31,10 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::stream::id::StreamId;
+use crate::collection::{Collection, CollectionType};
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::stream::id::StreamId;
 
 const SHORT_NUMBERS: u8 = 0xF8;
 const LONG_MS_MARK: u8 = 0xFF;

@@ -20,4 +20,4 @@ pub use groups::{Consumer, ConsumerGroup, ConsumerNumber};
 pub use id::StreamId;
 pub use layout::Stream;
 pub use pending::Pending;
-pub(crate) use receipts::{Idempotence, Receipt};
+pub use receipts::{Idempotence, Receipt};

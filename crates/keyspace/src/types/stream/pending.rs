@@ -2,11 +2,12 @@
 //!
 //! § Each pending entry is also in the index of the consumer that owns it. The stream's own entry may be gone.
 
-use crate::clock::Timestamp;
-use crate::keyspace::tree::Elements;
-use crate::keyspace::types::stream::groups::{ConsumerGroup, ConsumerNumber};
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::tree::Elements;
+use crate::types::stream::groups::{ConsumerGroup, ConsumerNumber};
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending {
@@ -86,7 +87,8 @@ impl Stream {
     }
 
     /// Whether some group has yet to deliver the entry, or to see it acknowledged.
-    pub(crate) fn is_awaited(&self, id: StreamId) -> bool {
+    #[doc(hidden)]
+    pub fn is_awaited(&self, id: StreamId) -> bool {
         self.groups().any(|(_, group)| group.last_id < id || self.pending(&group, id).is_some())
     }
 

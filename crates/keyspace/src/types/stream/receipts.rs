@@ -5,16 +5,17 @@
 
 use std::ops::Range;
 
-use crate::clock::Timestamp;
-use crate::keyspace::types::stream::id::StreamId;
-use crate::keyspace::types::stream::layout::{Packer, Part, Stream, Unpacker};
+use kvorum_runtime::clock::Timestamp;
+
+use crate::types::stream::id::StreamId;
+use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 
 /// The most expired receipts that one write removes. It adds at most one, so removal keeps pace.
 const EXPIRED_PER_WRITE_MAX: usize = 16;
 
 /// Says that a producer's request has added the entry `id`, which may be gone by now.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Receipt<'a> {
+pub struct Receipt<'a> {
     pub producer: &'a [u8],
     pub request: &'a [u8],
     pub id: StreamId,
@@ -22,7 +23,7 @@ pub(crate) struct Receipt<'a> {
 
 /// How a stream keeps receipts, and what it has counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Idempotence {
+pub struct Idempotence {
     pub seconds: u64,
     pub receipts_per_producer: u64,
     pub added_count: u64,
@@ -48,7 +49,8 @@ impl Default for Idempotence {
 
 impl Stream {
     /// `None` for a stream that has never had a receipt or a setting.
-    pub(crate) fn idempotence(&self) -> Option<Idempotence> {
+    #[doc(hidden)]
+    pub fn idempotence(&self) -> Option<Idempotence> {
         self.part(Part::Settings).first().map(Unpacker).map(|mut rest| Idempotence {
             seconds: rest.number(),
             receipts_per_producer: rest.number(),
@@ -57,7 +59,8 @@ impl Stream {
         })
     }
 
-    pub(crate) fn set_idempotence(&mut self, new: Idempotence) {
+    #[doc(hidden)]
+    pub fn set_idempotence(&mut self, new: Idempotence) {
         let mut element = Packer::default();
         element
             .number(new.seconds)
@@ -68,32 +71,37 @@ impl Stream {
     }
 
     /// The id in the request's receipt, even if that has expired.
-    pub(crate) fn receipt_id(&self, producer: &[u8], request: &[u8]) -> Option<StreamId> {
+    #[doc(hidden)]
+    pub fn receipt_id(&self, producer: &[u8], request: &[u8]) -> Option<StreamId> {
         let mut key = Packer::default();
         let key = key.text(producer).text(request).as_bytes();
         self.part(Part::Receipts).find(key).ok().map(|(_, element)| Unpacker(&element[key.len()..]).id())
     }
 
     /// Includes expired receipts.
-    pub(crate) fn receipt_count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn receipt_count(&self) -> usize {
         self.part(Part::Receipts).len()
     }
 
     /// The producers that have receipts, expired or not.
-    pub(crate) fn producers(&self) -> impl Iterator<Item = &[u8]> {
+    #[doc(hidden)]
+    pub fn producers(&self) -> impl Iterator<Item = &[u8]> {
         let at = |rank| self.part(Part::Produced).get(rank).map(|element| Unpacker(element).text());
         std::iter::successors(at(0), move |producer| at(self.produced_ranks(producer, StreamId::ZERO).end))
     }
 
     /// A producer's receipts from `start` on, oldest first.
-    pub(crate) fn receipts_from(&self, producer: &[u8], start: StreamId) -> impl ExactSizeIterator<Item = Receipt<'_>> {
+    #[doc(hidden)]
+    pub fn receipts_from(&self, producer: &[u8], start: StreamId) -> impl ExactSizeIterator<Item = Receipt<'_>> {
         let elements = self.part(Part::Produced).range(self.produced_ranks(producer, start));
         elements.map(Unpacker).map(|mut rest| Receipt { producer: rest.text(), id: rest.id(), request: rest.text() })
     }
 
     /// Replaces the request's earlier receipt, or the producer's oldest if it has too many. The counts are left to the
     /// caller.
-    pub(crate) fn add_receipt(&mut self, receipt: Receipt<'_>, settings: &Idempotence) {
+    #[doc(hidden)]
+    pub fn add_receipt(&mut self, receipt: Receipt<'_>, settings: &Idempotence) {
         let replaced =
             self.receipt_id(receipt.producer, receipt.request).map(|id| Receipt { id, ..receipt }).or_else(|| {
                 let mut kept = self.receipts_from(receipt.producer, StreamId::ZERO);
@@ -106,7 +114,8 @@ impl Stream {
     }
 
     /// Removes a few of the receipts that have expired.
-    pub(crate) fn expire_receipts(&mut self, now: Timestamp) {
+    #[doc(hidden)]
+    pub fn expire_receipts(&mut self, now: Timestamp) {
         let Some(settings) = self.idempotence() else { return };
         for _ in 0..EXPIRED_PER_WRITE_MAX {
             let Some(mut rest) = self.part(Part::Aging).first().map(Unpacker) else { return };
@@ -118,7 +127,8 @@ impl Stream {
         }
     }
 
-    pub(crate) fn clear_receipts(&mut self) {
+    #[doc(hidden)]
+    pub fn clear_receipts(&mut self) {
         let count = self.receipt_count();
         for part in [Part::Receipts, Part::Produced, Part::Aging] {
             self.part_mut(part).remove(0..count);

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::layout::{Packer, Part, Unpacker};
 use super::*;
-use crate::clock::Timestamp;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 fn blank() -> Stream {
     Collection::new(ValueType::Stream, MemberHasher::new(HashSecret([1; 4]))).into()

@@ -8,10 +8,10 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::t_digest::summary::{Centroid, Figures, Summary};
+use crate::collection::{Collection, CollectionType};
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::t_digest::summary::{Centroid, Figures, Summary};
 
 const FIGURES: usize = 0;
 const CENTROIDS: usize = 1;
@@ -20,7 +20,7 @@ const FIGURES_BYTES: usize = 48;
 const CENTROID_WORK_BYTES: usize = 128;
 
 #[derive(Debug, Clone)]
-pub(crate) struct TDigest(Collection);
+pub struct TDigest(Collection);
 
 impl TDigest {
     pub fn exists(&self) -> bool {
@@ -85,7 +85,7 @@ impl TDigest {
     }
 
     /// Appends a centroid. The caller sets figures that include it.
-    pub fn push(&mut self, Centroid { mean, weight }: Centroid) {
+    pub(crate) fn push(&mut self, Centroid { mean, weight }: Centroid) {
         self.0.part_mut(CENTROIDS).push([mean.to_le_bytes(), weight.to_le_bytes()].as_flattened());
     }
 

@@ -3,11 +3,11 @@
 //! Half of a centroid's observations are taken to lie on each side of its mean, spread evenly up to its neighbour's.
 //! A centroid of one observation is exact, and so are the minimum and the maximum.
 
-use crate::keyspace::types::t_digest::summary::Summary;
+use crate::types::t_digest::summary::Summary;
 
 /// The merged centroids of a digest. The estimates of an empty one are NaN.
 #[derive(Debug)]
-pub(crate) struct Distribution {
+pub struct Distribution {
     pub min: f64,
     pub max: f64,
     /// The number of observations.

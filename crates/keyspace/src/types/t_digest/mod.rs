@@ -8,6 +8,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use digest::TDigest;
-pub(crate) use estimates::Distribution;
-pub(crate) use summary::{COMPRESSION_MAX, Centroid, Figures, Summary, WEIGHT_MAX};
+pub use digest::TDigest;
+pub use estimates::Distribution;
+pub(crate) use summary::Centroid;
+pub use summary::{COMPRESSION_MAX, Figures, Summary, WEIGHT_MAX};

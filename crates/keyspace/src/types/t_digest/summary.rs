@@ -4,13 +4,13 @@
 
 use std::f64::consts::TAU;
 
-pub(crate) const COMPRESSION_MAX: u32 = 100_000;
+pub const COMPRESSION_MAX: u32 = 100_000;
 /// The most observations that commands put into a digest. A saved digest rounds its weights, and must then still fit
 /// an i64.
-pub(crate) const WEIGHT_MAX: u64 = 1 << 62;
+pub const WEIGHT_MAX: u64 = 1 << 62;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Centroid {
+pub struct Centroid {
     /// Always finite.
     pub mean: f64,
     /// The number of observations, at least 1.
@@ -18,7 +18,7 @@ pub(crate) struct Centroid {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Figures {
+pub struct Figures {
     pub compression: u32,
     pub min: f64,
     pub max: f64,
@@ -31,7 +31,7 @@ pub(crate) struct Figures {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Summary {
+pub struct Summary {
     pub figures: Figures,
     pub centroids: Vec<Centroid>,
 }

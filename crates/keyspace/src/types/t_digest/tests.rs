@@ -1,7 +1,7 @@
 //! T-digests compared with sorted lists of their observations.
 
 use super::*;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 const SEED: u64 = 73;
 

@@ -15,10 +15,11 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use rules::{Added, Compaction, OpenBucket, Refusal, Rule};
-pub(crate) use run::{SAMPLE_BYTES_MAX, Sample, TIME_MS_MAX};
-pub(crate) use samples::Direction;
-pub(crate) use series::{
+pub(crate) use rules::OpenBucket;
+pub use rules::{Added, Compaction, Refusal, Rule};
+pub use run::{SAMPLE_BYTES_MAX, Sample, TIME_MS_MAX};
+pub use samples::Direction;
+pub use series::{
     DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, LINKED_KEY_BYTES_MAX, RULE_COUNT_MAX, Settings, TimeSeries,
 };
-pub(crate) use tally::{Aggregator, Buckets, Tally};
+pub use tally::{Aggregator, Buckets, Tally};

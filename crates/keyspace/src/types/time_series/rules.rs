@@ -13,15 +13,15 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::types::time_series::run::{Sample, TIME_MS_MAX};
-use crate::keyspace::types::time_series::samples::Direction;
-use crate::keyspace::types::time_series::series::{DuplicatePolicy, TimeSeries};
-use crate::keyspace::types::time_series::tally::{Aggregator, Buckets, TALLY_BYTES, Tally};
+use crate::types::time_series::run::{Sample, TIME_MS_MAX};
+use crate::types::time_series::samples::Direction;
+use crate::types::time_series::series::{DuplicatePolicy, TimeSeries};
+use crate::types::time_series::tally::{Aggregator, Buckets, TALLY_BYTES, Tally};
 
 pub(super) const RULE_BYTES: usize = 2 + 3 * 8 + 2 * TALLY_BYTES;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Rule {
+pub struct Rule {
     pub aggregator: Aggregator,
     pub buckets: Buckets,
     /// `None` until the rule has seen a sample.
@@ -29,7 +29,7 @@ pub(crate) struct Rule {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct OpenBucket {
+pub struct OpenBucket {
     pub start_ms: u64,
     pub tally: Tally,
     /// The tally without the newest sample, if the rule has seen all of the bucket. Counters replace their newest
@@ -39,7 +39,7 @@ pub(crate) struct OpenBucket {
 
 /// A change to the destination of a rule.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Compaction {
+pub enum Compaction {
     /// A bucket was closed.
     Closed(Sample),
     /// A closed bucket has another value now.
@@ -51,21 +51,21 @@ pub(crate) enum Compaction {
 type Compactions = Vec<(Box<[u8]>, Compaction)>;
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Added {
+pub enum Added {
     Stored(Compactions),
     /// The sample is too close to the last one, which has this time.
     Ignored(u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     PastRetention,
     Duplicate,
 }
 
 impl TimeSeries {
     /// `policy` overrides the series's own. After a refusal nothing has changed.
-    pub(crate) fn add(&mut self, sample: Sample, policy: Option<DuplicatePolicy>) -> Result<Added, Refusal> {
+    pub fn add(&mut self, sample: Sample, policy: Option<DuplicatePolicy>) -> Result<Added, Refusal> {
         let (settings, last) = (self.settings(), self.last());
         let policy = policy.unwrap_or(settings.duplicate_policy);
         if let Some(last) = last {
@@ -87,26 +87,26 @@ impl TimeSeries {
 
     /// Whether a sample of this time comes before the newest, and has rules to follow it.
     #[inline]
-    pub(crate) fn is_late(&self, time_ms: u64) -> bool {
+    pub fn is_late(&self, time_ms: u64) -> bool {
         self.rule_count() > 0 && self.last().is_some_and(|last| time_ms < last.time_ms)
     }
 
     /// Like [`Self::add`] for a late sample, without its rules. § The caller has to call [`Self::revise_apart`].
-    pub(crate) fn insert_late(&mut self, sample: Sample) -> Result<(), Refusal> {
+    pub fn insert_late(&mut self, sample: Sample) -> Result<(), Refusal> {
         let settings = self.settings();
         self.last().map_or(Ok(()), |last| check_retention(sample, last, settings.retention_ms))?;
         self.upsert(sample, |old| settings.duplicate_policy.merge(old, sample.value).ok_or(Refusal::Duplicate))
     }
 
     /// Has the rules follow a changed sample, except those that have `other_ms` in the same bucket.
-    pub(crate) fn revise_apart(&mut self, time_ms: u64, other_ms: Option<u64>) -> Compactions {
+    pub fn revise_apart(&mut self, time_ms: u64, other_ms: Option<u64>) -> Compactions {
         self.update_rules(
             |series, rule| if rule.joins(time_ms, other_ms) { None } else { rule.revise(series, time_ms) },
         )
     }
 
     /// Removes the samples at these times, and counts them.
-    pub(crate) fn delete(&mut self, times: RangeInclusive<u64>) -> (u64, Compactions) {
+    pub fn delete(&mut self, times: RangeInclusive<u64>) -> (u64, Compactions) {
         let Some(last) = self.last().filter(|last| !times.is_empty() && *times.start() <= last.time_ms) else {
             return (0, Vec::new());
         };
@@ -117,7 +117,7 @@ impl TimeSeries {
 
     /// Applies a change to this series as a destination. § Rules are not chained, so one write reaches no further
     /// than the keys that its source names.
-    pub(crate) fn receive(&mut self, compaction: Compaction) {
+    pub fn receive(&mut self, compaction: Compaction) {
         match compaction {
             // As in Redis, the destination's retention and IGNORE apply, and the source's write succeeds anyway.
             Compaction::Closed(sample) => drop(self.add(sample, Some(DuplicatePolicy::Last))),
@@ -129,7 +129,7 @@ impl TimeSeries {
     }
 
     /// The value so far of the open bucket of the rule for this destination.
-    pub(crate) fn latest_for(&self, destination: &[u8]) -> Option<Sample> {
+    pub fn latest_for(&self, destination: &[u8]) -> Option<Sample> {
         let Rule { aggregator, open, .. } = self.rule_for(destination)?;
         let OpenBucket { start_ms, tally, .. } = open.filter(|open| open.tally.count > 0)?;
         Some(Sample { time_ms: start_ms, value: tally.result(aggregator) })
@@ -137,13 +137,13 @@ impl TimeSeries {
 
     /// The work of aggregating anew the buckets that a change at this time affects, in bytes copied.
     #[inline]
-    pub(crate) fn revision_bytes(&self, time_ms: u64) -> usize {
+    pub fn revision_bytes(&self, time_ms: u64) -> usize {
         self.revision_bytes_apart(time_ms, None)
     }
 
     /// The same without the buckets that also hold `other_ms`.
     #[inline]
-    pub(crate) fn revision_bytes_apart(&self, time_ms: u64, other_ms: Option<u64>) -> usize {
+    pub fn revision_bytes_apart(&self, time_ms: u64, other_ms: Option<u64>) -> usize {
         let Some(last) = (self.rule_count() > 0).then(|| self.last()).flatten() else { return 0 };
         let bytes_of = |rule: Rule| {
             let is_newest = time_ms > last.time_ms || time_ms == last.time_ms && rule.without_newest().is_some();

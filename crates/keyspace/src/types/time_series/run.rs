@@ -21,9 +21,9 @@
 use bytes::{Buf, BufMut};
 
 /// Times are sent as signed integers.
-pub(crate) const TIME_MS_MAX: u64 = i64::MAX as u64;
+pub const TIME_MS_MAX: u64 = i64::MAX as u64;
 /// The longest codes of one sample.
-pub(crate) const SAMPLE_BYTES_MAX: usize = 20;
+pub const SAMPLE_BYTES_MAX: usize = 20;
 /// Changing a sample decodes its whole run, so this bounds the work of that.
 pub(super) const RUN_SAMPLES_MAX: usize = 512;
 /// Eight runs fill a leaf.
@@ -35,14 +35,14 @@ const NUMBER_BITS: [u32; 6] = [4, 8, 14, 20, 32, 64];
 const SCALE_FACTORS: [f64; 8] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Sample {
+pub struct Sample {
     pub time_ms: u64,
     pub value: f64,
 }
 
 /// All that is needed to append to a run, or to skip it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Head {
+pub struct Head {
     pub first_ms: u64,
     pub last: Sample,
     pub count: u16,
@@ -89,7 +89,7 @@ impl Head {
         usize::from(self.count) == RUN_SAMPLES_MAX || self.element_bytes() + SAMPLE_BYTES_MAX > RUN_BYTES_MAX
     }
 
-    pub(crate) fn element_bytes(&self) -> usize {
+    pub fn element_bytes(&self) -> usize {
         HEAD_BYTES + usize::from(self.bit_count).div_ceil(8)
     }
 }

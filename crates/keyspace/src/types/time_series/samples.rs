@@ -5,9 +5,9 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::time_series::run::{Head, RUN_SAMPLES_MAX, Run, Sample, decode};
-use crate::keyspace::types::time_series::series::TimeSeries;
+use crate::tree::Tree;
+use crate::types::time_series::run::{Head, RUN_SAMPLES_MAX, Run, Sample, decode};
+use crate::types::time_series::series::TimeSeries;
 
 const RUNS: usize = 1;
 /// § Retention removes at most this many runs per write. An append adds at most one, so it catches up.
@@ -16,18 +16,18 @@ const TRIMMED_RUNS_MAX: usize = 64;
 const SAMPLE_WORK_BYTES: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Direction {
+pub enum Direction {
     Forward,
     Backward,
 }
 
 impl TimeSeries {
-    pub(crate) fn last(&self) -> Option<Sample> {
+    pub fn last(&self) -> Option<Sample> {
         self.tree().last().map(|run| Head::of(run).last)
     }
 
     /// Earlier samples are past the retention period. They may still be stored, but reads must hide them.
-    pub(crate) fn retained_from_ms(&self) -> u64 {
+    pub fn retained_from_ms(&self) -> u64 {
         match self.settings().retention_ms {
             0 => 0,
             retention_ms => self.last().map_or(0, |last| last.time_ms.saturating_sub(retention_ms)),
@@ -35,7 +35,7 @@ impl TimeSeries {
     }
 
     /// The stored samples at these times, whether they are retained or not.
-    pub(crate) fn samples(&self, times: RangeInclusive<u64>, direction: Direction) -> impl Iterator<Item = Sample> {
+    pub fn samples(&self, times: RangeInclusive<u64>, direction: Direction) -> impl Iterator<Item = Sample> {
         let (mut runs, mut decoded) = (self.tree().range(self.ranks_of(&times)), Vec::new().into_iter());
         std::iter::from_fn(move || {
             loop {
@@ -49,12 +49,12 @@ impl TimeSeries {
     }
 
     /// Like [`Self::samples`], for the retained ones only.
-    pub(crate) fn retained(&self, times: RangeInclusive<u64>, direction: Direction) -> impl Iterator<Item = Sample> {
+    pub fn retained(&self, times: RangeInclusive<u64>, direction: Direction) -> impl Iterator<Item = Sample> {
         self.samples(self.retained_from_ms().max(*times.start())..=*times.end(), direction)
     }
 
     /// The number of stored samples at these times. Only the first and the last of their runs are decoded.
-    pub(crate) fn count(&self, times: RangeInclusive<u64>) -> u64 {
+    pub fn count(&self, times: RangeInclusive<u64>) -> u64 {
         let count_in = |run: &[u8]| match Head::of(run) {
             head if times.contains(&head.first_ms) && times.contains(&head.last.time_ms) => u64::from(head.count),
             _ => decode(run).iter().filter(|sample| times.contains(&sample.time_ms)).count() as u64,
@@ -62,12 +62,12 @@ impl TimeSeries {
         self.tree().range(self.ranks_of(&times)).map(count_in).sum()
     }
 
-    pub(crate) fn runs(&self) -> impl ExactSizeIterator<Item = Head> {
+    pub fn runs(&self) -> impl ExactSizeIterator<Item = Head> {
         self.tree().iter().map(Head::of)
     }
 
     /// The work of reading the samples at these times, in bytes copied.
-    pub(crate) fn work_bytes(&self, times: RangeInclusive<u64>) -> usize {
+    pub fn work_bytes(&self, times: RangeInclusive<u64>) -> usize {
         self.ranks_of(&times).len().saturating_mul(RUN_SAMPLES_MAX * SAMPLE_WORK_BYTES)
     }
 

@@ -12,19 +12,19 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::entry::Entry;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Tree;
-use crate::keyspace::types::time_series::rules::{RULE_BYTES, Rule};
-use crate::keyspace::types::time_series::run::stored_bits;
+use crate::collection::{Collection, CollectionType};
+use crate::entry::Entry;
+use crate::shape::ValueType;
+use crate::tree::Tree;
+use crate::types::time_series::rules::{RULE_BYTES, Rule};
+use crate::types::time_series::run::stored_bits;
 
-pub(crate) const RULE_COUNT_MAX: usize = 64;
-pub(crate) const LABEL_COUNT_MAX: usize = 1024;
+pub const RULE_COUNT_MAX: usize = 64;
+pub const LABEL_COUNT_MAX: usize = 1024;
 /// Of all names and values of one series.
-pub(crate) const LABEL_BYTES_MAX: usize = 1 << 20;
+pub const LABEL_BYTES_MAX: usize = 1 << 20;
 /// Of the key of a source or a destination.
-pub(crate) const LINKED_KEY_BYTES_MAX: usize = 1024;
+pub const LINKED_KEY_BYTES_MAX: usize = 1024;
 
 const SETTINGS: usize = 0;
 const SOURCE: usize = 1;
@@ -32,10 +32,10 @@ const LABELS: usize = 2;
 const FIRST_RULE: usize = 3;
 
 #[derive(Debug, Clone)]
-pub(crate) struct TimeSeries(pub(super) Collection);
+pub struct TimeSeries(pub(super) Collection);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// 0 keeps all samples.
     pub retention_ms: u64,
     /// This and `is_compressed` are only reported and exported. Runs have one size, and are always compressed.
@@ -49,7 +49,7 @@ pub(crate) struct Settings {
 
 /// What becomes of a sample whose time is taken. The numbers are Redis's, and are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DuplicatePolicy {
+pub enum DuplicatePolicy {
     Block = 1,
     Last,
     First,
@@ -60,7 +60,7 @@ pub(crate) enum DuplicatePolicy {
 
 impl Settings {
     /// § Redis's defaults. They are not configurable, because replicas must agree on them.
-    pub(crate) const DEFAULT: Self = Self {
+    pub const DEFAULT: Self = Self {
         retention_ms: 0,
         chunk_bytes: 4096,
         is_compressed: true,
@@ -77,11 +77,11 @@ impl DuplicatePolicy {
         Self::ALL.into_iter().find(|policy| *policy as u64 == number)
     }
 
-    pub(crate) fn of_name(name: &[u8]) -> Option<Self> {
+    pub fn of_name(name: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| name.eq_ignore_ascii_case(policy.name().as_bytes()))
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Block => "block",
             Self::Last => "last",
@@ -108,20 +108,20 @@ impl DuplicatePolicy {
 
 impl TimeSeries {
     /// Whether series under these two keys can be linked, wherever they lie.
-    pub(crate) fn can_link(key: &[u8], other: &[u8]) -> bool {
+    pub fn can_link(key: &[u8], other: &[u8]) -> bool {
         key != other && key.len().max(other.len()) <= LINKED_KEY_BYTES_MAX
     }
 
     /// A clone of the entry's value, if that is a series.
-    pub(crate) fn of_entry(entry: Entry<'_>) -> Option<Self> {
+    pub fn of_entry(entry: Entry<'_>) -> Option<Self> {
         (entry.value_type() == Self::TYPE).then(|| entry.collection().map(Self)).flatten()
     }
 
-    pub(crate) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         !self.0.is_empty()
     }
 
-    pub(crate) fn settings(&self) -> Settings {
+    pub fn settings(&self) -> Settings {
         let mut fields = self.element(SETTINGS);
         Settings {
             retention_ms: fields.get_u64_le(),
@@ -134,7 +134,7 @@ impl TimeSeries {
     }
 
     /// Creates the series if it does not exist.
-    pub(crate) fn set_settings(&mut self, settings: Settings) {
+    pub fn set_settings(&mut self, settings: Settings) {
         let Settings { retention_ms, chunk_bytes, ignored_ms, ignored_difference, .. } = settings;
         let numbers = [retention_ms, chunk_bytes, ignored_ms, stored_bits(ignored_difference)].map(u64::to_le_bytes);
         let choices = [settings.duplicate_policy as u8, settings.is_compressed.into()];
@@ -147,7 +147,7 @@ impl TimeSeries {
     }
 
     /// Names and values, in the order in which they were given.
-    pub(crate) fn labels(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+    pub fn labels(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
         let mut rest = self.element(LABELS);
         let mut next_text = move || {
             let length = rest.try_get_u32_le().ok()?;
@@ -156,7 +156,7 @@ impl TimeSeries {
         std::iter::from_fn(move || Some((next_text()?, next_text()?)))
     }
 
-    pub(crate) fn set_labels<'a>(&mut self, labels: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+    pub fn set_labels<'a>(&mut self, labels: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
         let mut element = Vec::new();
         for text in labels.flat_map(|(name, value)| [name, value]) {
             element.put_u32_le(text.len() as u32);
@@ -165,35 +165,35 @@ impl TimeSeries {
         self.tree_mut().replace(LABELS, &element);
     }
 
-    pub(crate) fn source(&self) -> Option<&[u8]> {
+    pub fn source(&self) -> Option<&[u8]> {
         self.element(SOURCE).strip_prefix(&[1])
     }
 
-    pub(crate) fn set_source(&mut self, key: Option<&[u8]>) {
+    pub fn set_source(&mut self, key: Option<&[u8]>) {
         self.tree_mut().replace(SOURCE, &[&[u8::from(key.is_some())], key.unwrap_or_default()].concat());
     }
 
     /// Each rule with its destination's key, oldest first.
-    pub(crate) fn rules(&self) -> impl ExactSizeIterator<Item = (&[u8], Rule)> {
+    pub fn rules(&self) -> impl ExactSizeIterator<Item = (&[u8], Rule)> {
         (0..self.rule_count()).map(|index| self.rule(index))
     }
 
-    pub(crate) fn rule_for(&self, destination: &[u8]) -> Option<Rule> {
+    pub fn rule_for(&self, destination: &[u8]) -> Option<Rule> {
         self.index_of_rule(destination).map(|index| self.rule(index).1)
     }
 
-    pub(crate) fn push_rule(&mut self, destination: &[u8], rule: Rule) {
+    pub fn push_rule(&mut self, destination: &[u8], rule: Rule) {
         self.tree_mut().push(&[&rule.encode(), destination].concat());
     }
 
-    pub(crate) fn remove_rule(&mut self, destination: &[u8]) {
+    pub fn remove_rule(&mut self, destination: &[u8]) {
         if let Some(index) = self.index_of_rule(destination) {
             self.tree_mut().remove(FIRST_RULE + index..FIRST_RULE + index + 1);
         }
     }
 
     /// Follows the renaming of a destination. A rule for the key that it has replaced is dropped.
-    pub(crate) fn redirect_rule(&mut self, destination: &[u8], new_key: &[u8]) {
+    pub fn redirect_rule(&mut self, destination: &[u8], new_key: &[u8]) {
         self.remove_rule(new_key);
         if let Some(index) = self.index_of_rule(destination) {
             let element = [&self.element(FIRST_RULE + index)[..RULE_BYTES], new_key].concat();
@@ -202,22 +202,22 @@ impl TimeSeries {
     }
 
     /// The keys of the source and of all destinations.
-    pub(crate) fn linked_keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn linked_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.source().into_iter().chain(self.destinations())
     }
 
     /// Drops the source and all rules.
-    pub(crate) fn unlink(&mut self) {
+    pub fn unlink(&mut self) {
         self.set_source(None);
         let rules = FIRST_RULE..FIRST_RULE + self.rule_count();
         self.tree_mut().remove(rules);
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.0.memory_bytes()
     }
 
-    pub(crate) fn rule_count(&self) -> usize {
+    pub fn rule_count(&self) -> usize {
         self.0.part(0).len().saturating_sub(FIRST_RULE)
     }
 

@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use bytes::{Buf, BufMut};
 
-use crate::keyspace::types::time_series::run::{Sample, stored_bits};
+use crate::types::time_series::run::{Sample, stored_bits};
 
 pub(super) const TALLY_BYTES: usize = 6 * 8 + 2;
 
 /// The numbers are Redis's, and are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Aggregator {
+pub enum Aggregator {
     Min = 1,
     Max,
     Sum,
@@ -33,7 +33,7 @@ pub(crate) enum Aggregator {
 
 /// Buckets of equal duration, one of which starts at `alignment_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Buckets {
+pub struct Buckets {
     /// From 1 to `TIME_MS_MAX`.
     pub duration_ms: u64,
     pub alignment_ms: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Buckets {
 
 /// What one aggregator knows of a bucket's samples so far. The default is an empty bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Of the samples that the aggregator accepts.
     pub count: u64,
     /// The sum, the minimum, the first or last value, or the area under the line.
@@ -79,23 +79,23 @@ impl Aggregator {
         Self::NAMED.get(usize::try_from(number).ok()?.checked_sub(1)?).map(|named| named.0)
     }
 
-    pub(crate) fn of_name(name: &[u8]) -> Option<Self> {
+    pub fn of_name(name: &[u8]) -> Option<Self> {
         Self::NAMED.iter().find(|named| name.eq_ignore_ascii_case(named.1.as_bytes())).map(|named| named.0)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         Self::NAMED[self as usize - 1].1
     }
 
     /// All aggregators but two skip NaN.
-    pub(crate) fn accepts(self, value: f64) -> bool {
+    pub fn accepts(self, value: f64) -> bool {
         self == Self::CountAll || value.is_nan() == (self == Self::CountNan)
     }
 }
 
 impl Buckets {
     /// The bucket that contains this time. The first bucket is cut off at 0.
-    pub(crate) fn around(self, time_ms: u64) -> Range<u64> {
+    pub fn around(self, time_ms: u64) -> Range<u64> {
         let from_alignment = time_ms.wrapping_sub(self.alignment_ms).cast_signed();
         let offset_ms = from_alignment.rem_euclid(self.duration_ms.cast_signed()).cast_unsigned();
         time_ms.saturating_sub(offset_ms)..time_ms.saturating_add(self.duration_ms - offset_ms)
@@ -105,7 +105,7 @@ impl Buckets {
 impl Tally {
     /// Samples must come oldest first. `start_ms` is the start of the bucket, which only `Twa` needs.
     #[inline]
-    pub(crate) fn add(&mut self, aggregator: Aggregator, sample: Sample, start_ms: u64) {
+    pub fn add(&mut self, aggregator: Aggregator, sample: Sample, start_ms: u64) {
         let (value, is_first) = (sample.value, self.count == 0);
         if !aggregator.accepts(value) {
             return;
@@ -136,7 +136,7 @@ impl Tally {
     }
 
     /// Extends the area of a time-weighted average to the end of the bucket, along the line to the `next` sample.
-    pub(crate) fn close(&mut self, next: Sample, end_ms: u64) {
+    pub fn close(&mut self, next: Sample, end_ms: u64) {
         if let Some(last) = self.last.filter(|_| self.count > 0 && !next.value.is_nan()) {
             let end = last.toward(next, end_ms);
             (self.value, self.last) = (self.value + area(last, end), Some(Sample { value: last.value, ..end }));
@@ -144,7 +144,7 @@ impl Tally {
     }
 
     /// For an empty bucket, sums and counts are 0, and all else is NaN.
-    pub(crate) fn result(&self, aggregator: Aggregator) -> f64 {
+    pub fn result(&self, aggregator: Aggregator) -> f64 {
         let count = self.count as f64;
         let variance = || {
             let (sum, mean) = (self.value, self.value / count);
@@ -200,7 +200,7 @@ impl Tally {
 
 impl Sample {
     /// The point at `time_ms` on the line from this sample to a later one.
-    pub(crate) fn toward(self, later: Self, time_ms: u64) -> Self {
+    pub fn toward(self, later: Self, time_ms: u64) -> Self {
         let rise = self.span_ms(time_ms) * (later.value - self.value);
         Self { time_ms, value: self.value + rise / self.span_ms(later.time_ms) }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 const ALL: std::ops::RangeInclusive<u64> = 0..=TIME_MS_MAX;
 

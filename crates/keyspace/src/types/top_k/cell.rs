@@ -2,9 +2,9 @@
 //!
 //! § Chance comes from the op's `Dice` and the functions from `libm`, so that all replicas get the same counts.
 
-use crate::keyspace::Dice;
-use crate::keyspace::murmur::murmur_hash_2;
-use crate::keyspace::types::top_k::dimensions::Dimensions;
+use crate::Dice;
+use crate::murmur::murmur_hash_2;
+use crate::types::top_k::dimensions::Dimensions;
 
 pub(super) const CELL_BYTES: usize = 8;
 /// Redis's seed. The seed for an item's column is the number of the row.

@@ -4,17 +4,17 @@
 
 use bytes::Buf;
 
-use crate::keyspace::types::top_k::cell::CELL_BYTES;
+use crate::types::top_k::cell::CELL_BYTES;
 
-pub(crate) const K_MAX: u32 = 1_000_000;
-pub(crate) const DEPTH_MAX: u32 = 256;
-pub(crate) const CELL_COUNT_MAX: usize = 1 << 24;
+pub const K_MAX: u32 = 1_000_000;
+pub const DEPTH_MAX: u32 = 256;
+pub const CELL_COUNT_MAX: usize = 1 << 24;
 /// The most bytes of the k items together. Each may have an equal share.
 const ITEMS_BYTES_MAX: usize = 256 << 20;
 pub(super) const HEAP_ENTRY_BYTES: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Dimensions {
+pub struct Dimensions {
     pub k: u32,
     pub width: u32,
     pub depth: u32,

@@ -8,5 +8,6 @@ mod sketch;
 mod tests;
 
 pub(crate) use cell::fingerprint_of;
-pub(crate) use dimensions::{CELL_COUNT_MAX, DEPTH_MAX, Dimensions, K_MAX};
-pub(crate) use sketch::{Leader, TopK};
+pub use dimensions::{CELL_COUNT_MAX, DEPTH_MAX, Dimensions, K_MAX};
+pub(crate) use sketch::Leader;
+pub use sketch::TopK;

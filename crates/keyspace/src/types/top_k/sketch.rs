@@ -13,13 +13,13 @@ use std::cmp::Reverse;
 
 use bytes::Buf;
 
-use crate::keyspace::Dice;
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::murmur::murmur_hash_2;
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::Path;
-use crate::keyspace::types::top_k::cell::{CELL_BYTES, Cell, Decay, fingerprint_of};
-use crate::keyspace::types::top_k::dimensions::{Dimensions, HEAP_ENTRY_BYTES};
+use crate::Dice;
+use crate::collection::{Collection, CollectionType};
+use crate::murmur::murmur_hash_2;
+use crate::shape::ValueType;
+use crate::tree::Path;
+use crate::types::top_k::cell::{CELL_BYTES, Cell, Decay, fingerprint_of};
+use crate::types::top_k::dimensions::{Dimensions, HEAP_ENTRY_BYTES};
 
 const PAGES: usize = 0;
 const ITEMS: usize = 1;
@@ -29,11 +29,11 @@ const NUMBER_BYTES: usize = 8;
 const ITEM_HEAD_BYTES: usize = NUMBER_BYTES + size_of::<u32>();
 
 #[derive(Debug, Clone)]
-pub(crate) struct TopK(Collection);
+pub struct TopK(Collection);
 
 /// An item in the heap, with the count that it had when it was last added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leader<'a> {
+pub struct Leader<'a> {
     pub item: &'a [u8],
     pub count: u32,
 }
@@ -61,7 +61,7 @@ impl TopK {
     }
 
     /// Fills a vacant position of the heap, as it was in a saved sketch.
-    pub fn restore_leader(&mut self, position: usize, Leader { item, count }: Leader<'_>) {
+    pub(crate) fn restore_leader(&mut self, position: usize, Leader { item, count }: Leader<'_>) {
         let id = self.store_item(item, self.leader_count() as u32 + 1, position);
         self.write_entry(self.dimensions(), position, HeapEntry { count, id });
     }
@@ -75,19 +75,19 @@ impl TopK {
     }
 
     /// The bytes of all cells, in pieces.
-    pub fn cells(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &[u8]> {
         let page_count = self.dimensions().cells_bytes().div_ceil(PAGE_BYTES);
         self.0.part(PAGES).range(1..1 + page_count).map(|page| &page[NUMBER_BYTES..])
     }
 
     /// The k positions of the heap.
-    pub fn heap(&self) -> impl Iterator<Item = Option<Leader<'_>>> {
+    pub(crate) fn heap(&self) -> impl Iterator<Item = Option<Leader<'_>>> {
         let dimensions = self.dimensions();
         let entries = (0..dimensions.k as usize).map(move |position| self.entry(dimensions, position));
         entries.map(|HeapEntry { count, id }| self.item(id).map(|item| Leader { item, count }))
     }
 
-    pub fn leader_count(&self) -> usize {
+    pub(crate) fn leader_count(&self) -> usize {
         self.0.part(ITEMS).len()
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cell::{Cell, Decay};
 use super::*;
-use crate::keyspace::{Collection, Dice, HashSecret, MemberHasher, ValueType};
+use crate::{Collection, Dice, HashSecret, MemberHasher, ValueType};
 
 const SEED: u64 = 73;
 

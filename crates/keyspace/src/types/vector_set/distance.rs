@@ -13,7 +13,7 @@ const _: () = assert!(DIMENSIONS_MAX * 128 * 128 <= i32::MAX as usize, "a produc
 
 /// Measures the vectors of one set.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Metric {
+pub struct Metric {
     settings: Settings,
     level: Level,
 }

@@ -6,7 +6,7 @@ mod projection;
 mod set;
 mod settings;
 
-pub(crate) use distance::Metric;
-pub(crate) use projection::Projection;
-pub(crate) use set::{Label, VectorSet, Vectors};
-pub(crate) use settings::{DIMENSIONS_MAX, M_DEFAULT, M_RANGE, Quantization, Settings, StoredVector, WEIGHT_COUNT_MAX};
+pub use distance::Metric;
+pub use projection::Projection;
+pub use set::{Label, VectorSet, Vectors};
+pub use settings::{DIMENSIONS_MAX, M_DEFAULT, M_RANGE, Quantization, Settings, StoredVector, WEIGHT_COUNT_MAX};

@@ -9,10 +9,10 @@
 use std::borrow::Cow;
 
 use super::settings::Settings;
-use crate::keyspace::tree::Tree;
+use crate::tree::Tree;
 
 #[derive(Debug)]
-pub(crate) struct Projection {
+pub struct Projection {
     settings: Settings,
     /// Rows of little-endian f32. Empty for the usual matrix.
     rows: Tree,
@@ -46,7 +46,7 @@ impl Projection {
     }
 
     /// The weights for one output dimension, as little-endian f32.
-    pub fn row(&self, row: usize) -> Cow<'_, [u8]> {
+    pub(crate) fn row(&self, row: usize) -> Cow<'_, [u8]> {
         let (columns, magnitude) = (0..self.settings.input_dimensions, self.magnitude());
         let usual = || columns.flat_map(|column| signed(magnitude, row & column).to_le_bytes()).collect();
         self.rows.get(row).map_or_else(|| Cow::Owned(usual()), Cow::Borrowed)

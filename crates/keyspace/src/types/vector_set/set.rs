@@ -16,9 +16,9 @@ use bytes::{Buf, BufMut};
 
 use super::projection::Projection;
 use super::settings::{Quantization, Settings, StoredVector};
-use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
-use crate::keyspace::tree::{ChangedRun, Tree};
+use crate::collection::{Collection, CollectionType};
+use crate::shape::ValueType;
+use crate::tree::{ChangedRun, Tree};
 
 const NAMES: usize = 0;
 const VECTORS: usize = 1;
@@ -28,14 +28,14 @@ const MATRIX: usize = 4;
 const NUMBER_BYTES: usize = 8;
 
 #[derive(Debug, Clone)]
-pub(crate) struct VectorSet(Collection);
+pub struct VectorSet(Collection);
 
 /// One version of a set's vectors, by rank or by number. Cloning takes O(1).
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Vectors(Tree);
+pub struct Vectors(Tree);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Label<'a> {
+pub struct Label<'a> {
     pub name: &'a [u8],
     /// Empty if the element has none.
     pub attributes: &'a [u8],

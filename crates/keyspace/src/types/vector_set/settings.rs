@@ -11,24 +11,24 @@
 
 use std::ops::RangeInclusive;
 
-pub(crate) const DIMENSIONS_MAX: usize = 65_536;
+pub const DIMENSIONS_MAX: usize = 65_536;
 /// The most weights of a projection: its input dimensions times its output dimensions. Each VADD multiplies by all.
-pub(crate) const WEIGHT_COUNT_MAX: usize = 1 << 24;
-pub(crate) const M_RANGE: RangeInclusive<usize> = 4..=4096;
-pub(crate) const M_DEFAULT: usize = 16;
+pub const WEIGHT_COUNT_MAX: usize = 1 << 24;
+pub const M_RANGE: RangeInclusive<usize> = 4..=4096;
+pub const M_DEFAULT: usize = 16;
 const HEAD_BYTES: usize = 8;
 pub(super) const INT8_MAX: f32 = 127.0;
 
 /// The discriminants are stored, and are Redis's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Quantization {
+pub enum Quantization {
     Float32 = 0,
     Int8 = 1,
     Binary = 2,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Settings {
+pub struct Settings {
     pub quantization: Quantization,
     /// The number of links that a graph should give each element.
     pub m: usize,
@@ -39,10 +39,10 @@ pub(crate) struct Settings {
 
 /// A vector in its stored form. Its numbers may be anything, because Redis stores infinities and NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StoredVector<'a>(pub &'a [u8]);
+pub struct StoredVector<'a>(pub &'a [u8]);
 
 impl Quantization {
-    pub fn of_code(code: u8) -> Option<Self> {
+    pub(crate) fn of_code(code: u8) -> Option<Self> {
         [Self::Float32, Self::Int8, Self::Binary].get(usize::from(code)).copied()
     }
 
@@ -125,7 +125,7 @@ impl Settings {
 }
 
 impl<'a> StoredVector<'a> {
-    pub fn encode(norm: f32, range: f32, components: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(norm: f32, range: f32, components: &[u8]) -> Vec<u8> {
         [&norm.to_le_bytes(), &range.to_le_bytes(), components].concat()
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::keyspace::{Dice, HashSecret, MemberHasher};
+use crate::{Dice, HashSecret, MemberHasher};
 
 fn empty() -> SortedSet {
     Collection::new(ValueType::SortedSet, MemberHasher::new(HashSecret([1, 2, 3, 4]))).into()

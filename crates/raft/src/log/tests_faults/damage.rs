@@ -1,7 +1,7 @@
 //! Damaged and missing files: the loss of durable data is detected, and a write that a crash cut short is dropped.
 
 use super::*;
-use crate::raft::log::format::{
+use crate::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, SEGMENT_HEADER_BYTES, SegmentHeader, read_segment_header, seal,
 };
 

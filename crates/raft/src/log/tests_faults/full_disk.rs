@@ -2,10 +2,10 @@
 //! lost.
 
 use futures_util::future::join_all;
+use kvorum_runtime::task;
 
 use super::*;
-use crate::raft::log::segments::{RESERVE_BYTES, ROOM_INTERVAL};
-use crate::task;
+use crate::log::segments::{RESERVE_BYTES, ROOM_INTERVAL};
 
 /// Appends small entries until the log cannot reserve more space. Returns the next index.
 async fn fill(node_log: &NodeLog, replica: &mut Replica) -> u64 {

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::*;
-use crate::raft::log::spares::is_spare;
+use crate::log::spares::is_spare;
 
 /// Appends entries of one size, so that new batches end where old ones begin, and purges all but the last three.
 async fn churn(replica: &mut Replica, indexes: std::ops::Range<u64>) -> io::Result<()> {

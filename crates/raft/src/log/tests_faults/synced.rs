@@ -1,8 +1,9 @@
 //! Tests of the entries that are synced before they are acknowledged in every fsync mode.
 
+use kvorum_runtime::clock::Timestamp;
+
 use super::*;
-use crate::clock::Timestamp;
-use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
+use crate::batch::{self, BatchHeader, BatchKind, Origin};
 
 fn batch_of(durable: bool, bytes: usize) -> Vec<u8> {
     let (kind, origin) = (BatchKind::Ops, Origin { replica: 1, nonce: 2 });

@@ -9,10 +9,10 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::fakes::{FakeReplica, GROUP, REPLICA, append, client, option, vote};
 use super::nodes::*;
-use crate::raft::log::Room;
-use crate::raft::transport::ReplicaPlace;
-use crate::raft::transport::codec::AppendRequest;
-use crate::raft::types::{LogId, Member, Vote};
+use crate::log::Room;
+use crate::transport::ReplicaPlace;
+use crate::transport::codec::AppendRequest;
+use crate::types::{LogId, Member, Vote};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frame_for_another_replica_id_never_arrives() {

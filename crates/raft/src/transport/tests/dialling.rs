@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
+use kvorum_topology::KeyState;
 use openraft::base::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fakes::hello;
 use super::nodes::*;
-use crate::cluster::KeyState;
-use crate::raft::transport::handshake::{self, PROTOCOL_VERSION};
-use crate::raft::transport::wire::{Listener, Stream, Tcp, Wire};
+use crate::transport::handshake::{self, PROTOCOL_VERSION};
+use crate::transport::wire::{Listener, Stream, Tcp, Wire};
 
 /// A name for 127.0.0.2 that needs no DNS. The nodes listen on 127.0.0.1, so it is stale.
 const STALE_NAME: &str = "127.2";

@@ -1,6 +1,7 @@
 //! Stand-ins for the other end of a connection: a replica that only records what reaches it, and a raw socket.
 
 use futures_util::StreamExt;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::EntryPayload;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::Fatal;
@@ -11,13 +12,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
 use super::nodes::*;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::transport::codec::{AppendRequest, AppendResult};
-use crate::raft::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
-use crate::raft::transport::network::PeerNetwork;
-use crate::raft::transport::registry::RaftPort;
-use crate::raft::types::{Batch, Entry, LogId, Member, SnapshotMeta, TypeConfig, Vote};
+use crate::snapshot::SnapshotFile;
+use crate::transport::codec::{AppendRequest, AppendResult};
+use crate::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use crate::transport::network::PeerNetwork;
+use crate::transport::registry::RaftPort;
+use crate::types::{Batch, Entry, LogId, Member, SnapshotMeta, TypeConfig, Vote};
 
 pub(super) const GROUP: GroupId = GroupId(1);
 pub(super) const REPLICA: ReplicaId = ReplicaId(11);

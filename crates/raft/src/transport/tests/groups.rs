@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::FutureExt;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::task;
+use kvorum_topology::{GroupId, ReplicaId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use openraft::storage::RaftLogStorage;
@@ -12,13 +15,10 @@ use tokio::sync::watch;
 
 use super::nodes::*;
 use super::store::{MemoryLog, MemoryMachine};
-use crate::clock::Boottime;
-use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::election::RoleChanges;
-use crate::raft::lease::Acks;
-use crate::raft::membership;
-use crate::raft::types::{Batch, Member, TypeConfig, Vote};
-use crate::task;
+use crate::election::RoleChanges;
+use crate::lease::Acks;
+use crate::membership;
+use crate::types::{Batch, Member, TypeConfig, Vote};
 
 const GROUP: GroupId = GroupId(3);
 

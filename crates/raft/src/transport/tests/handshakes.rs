@@ -7,14 +7,14 @@ use tokio::sync::watch;
 
 use super::fakes::{GROUP, append, hello, knowing_node_0, option, raw_of_version};
 use super::nodes::*;
-use crate::raft::transport::CallError;
-use crate::raft::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
-use crate::raft::types::{Batch, Member};
+use crate::transport::CallError;
+use crate::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use crate::types::{Batch, Member};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
-    check_nothing_newer_is_sent(1, crate::raft::transport::Ask::Config as u8).await;
-    check_nothing_newer_is_sent(2, crate::raft::transport::Ask::History as u8).await;
+    check_nothing_newer_is_sent(1, crate::transport::Ask::Config as u8).await;
+    check_nothing_newer_is_sent(2, crate::transport::Ask::History as u8).await;
     check_nothing_newer_is_sent(3, u8::MAX).await;
     check_nothing_newer_is_sent(5, u8::MAX).await;
 }

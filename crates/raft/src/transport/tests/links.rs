@@ -7,9 +7,9 @@ use tokio::sync::{Semaphore, watch};
 
 use super::fakes::{FakeReplica, GROUP, REPLICA, append, client, knowing_node_0, option, raw};
 use super::nodes::*;
-use crate::raft::transport::frame::Kind;
-use crate::raft::transport::{CallError, Refusal};
-use crate::raft::types::Member;
+use crate::transport::frame::Kind;
+use crate::transport::{CallError, Refusal};
+use crate::types::Member;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn asks_are_answered_or_refused() {
@@ -20,7 +20,7 @@ async fn asks_are_answered_or_refused() {
         let refused = nodes[from].transport.ask(nodes[to].id, 0, b"", DEADLINE).await;
         assert_eq!(refused, Err(CallError::Refused(Refusal::Stopped)));
     }
-    let large = vec![0; crate::raft::transport::ASK_BYTES_MAX + 1];
+    let large = vec![0; crate::transport::ASK_BYTES_MAX + 1];
     assert_eq!(nodes[0].transport.ask(nodes[1].id, 5, &large, DEADLINE).await, Err(CallError::TooLarge));
     assert_eq!(nodes[0].transport.ask(node_id(9), 5, b"", DEADLINE).await, Err(CallError::NotConnected));
 }

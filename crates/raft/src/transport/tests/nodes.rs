@@ -5,15 +5,15 @@ pub(super) use std::sync::Arc;
 pub(super) use std::time::{Duration, Instant};
 
 pub(super) use bytes::Bytes;
+use kvorum_config::{Config, ConfigTable};
+use kvorum_runtime::hash_secret::HashSecret;
+use kvorum_topology::FIRST_LEVEL;
+pub(super) use kvorum_topology::{ClusterId, NodeId};
 pub(super) use parking_lot::Mutex;
 
-use crate::cluster::FIRST_LEVEL;
-pub(super) use crate::cluster::{ClusterId, NodeId};
-use crate::config::{Config, ConfigTable};
-use crate::hash_secret::HashSecret;
-use crate::raft::log::{RealDisk, Space};
-use crate::raft::transport::ReplicaPlace;
-pub(super) use crate::raft::transport::{AskReply, Receiver, Transport, TransportConfig};
+use crate::log::{RealDisk, Space};
+use crate::transport::ReplicaPlace;
+pub(super) use crate::transport::{AskReply, Receiver, Transport, TransportConfig};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -82,7 +82,7 @@ pub(super) fn place(directory: &Path) -> ReplicaPlace {
     let failed = tokio::sync::mpsc::channel(1).0;
     let (disk, directory, heard_commit) = (Arc::new(RealDisk), directory.to_owned(), Arc::default());
     ReplicaPlace {
-        storage: crate::config::Storage::Disk,
+        storage: kvorum_config::Storage::Disk,
         live: None,
         disk,
         directory,

@@ -1,14 +1,14 @@
 //! Tests of the links of busy workers: when they are made, what moves to them, and how they end.
 
 use futures_util::StreamExt;
+use kvorum_runtime::workers::Workers;
 use openraft::network::RaftNetworkV2;
 use tokio::sync::Semaphore;
 
 use super::fakes::{FakeReplica, REPLICA, append, client, option};
 use super::nodes::*;
-use crate::raft::transport::Channel;
-use crate::raft::transport::side_links::BUSY_USE_COUNT;
-use crate::workers::Workers;
+use crate::transport::Channel;
+use crate::transport::side_links::BUSY_USE_COUNT;
 
 /// Runs `test` on worker 3 of node 1, whose peer has only two workers.
 async fn on_worker<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Node, Node) -> F) {
@@ -20,7 +20,7 @@ async fn on_worker<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(No
     introduce(&origin, &peer);
     introduce(&peer, &origin);
     until("they are linked", || origin.transport.is_connected(peer.id) && peer.transport.is_connected(origin.id)).await;
-    crate::task::spawn_on(&workers[0].handles()[3], test(origin, peer)).await.expect("the test passes");
+    kvorum_runtime::task::spawn_on(&workers[0].handles()[3], test(origin, peer)).await.expect("the test passes");
     workers.into_iter().for_each(Workers::stop);
 }
 

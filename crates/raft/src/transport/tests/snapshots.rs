@@ -2,10 +2,10 @@
 
 use super::fakes::{FakeReplica, GROUP, REPLICA, client, vote};
 use super::nodes::*;
-use crate::raft::transport::codec::{SnapshotBegin, SnapshotChunk, SnapshotEnd};
-use crate::raft::transport::frame::Kind;
-use crate::raft::transport::{CallError, Refusal};
-use crate::raft::types::SnapshotMeta;
+use crate::transport::codec::{SnapshotBegin, SnapshotChunk, SnapshotEnd};
+use crate::transport::frame::Kind;
+use crate::transport::{CallError, Refusal};
+use crate::types::SnapshotMeta;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_or_broken_off_snapshot_is_not_installed_and_leaves_no_file() {

@@ -13,9 +13,9 @@ use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMach
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 
-use crate::raft::log::RealDisk;
-use crate::raft::snapshot::{SnapshotFile, SnapshotReader, SnapshotWriter};
-use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::log::RealDisk;
+use crate::snapshot::{SnapshotFile, SnapshotReader, SnapshotWriter};
+use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 
 #[derive(Default)]
 struct Log {
@@ -141,7 +141,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MemoryMachine {
         let written = path.with_extension("new");
         let mut writer = SnapshotWriter::create(&RealDisk, &written)?;
         writer.block(&machine.text)?;
-        let len = writer.finish(crate::raft::known_level())?;
+        let len = writer.finish(crate::known_level())?;
         std::fs::rename(&written, &path)?;
         let meta = SnapshotMeta { last_log_id: machine.applied, last_membership: machine.membership.clone() };
         machine.snapshot = Some(meta.clone());

@@ -5,10 +5,10 @@ use smallvec::SmallVec;
 
 use super::settings::{ARRAY_MARK, Settings};
 use super::tokens::{Token, Tokens};
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::JSON_DEPTH_MAX;
-use crate::script::stack::Step;
+use crate::libraries::call::Call;
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::JSON_DEPTH_MAX;
+use crate::stack::Step;
 
 /// A table on the stack whose elements are being read. The key of an object's next element lies above the object.
 enum OpenTable {

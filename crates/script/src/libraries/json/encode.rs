@@ -4,10 +4,10 @@ use smallvec::SmallVec;
 
 use super::number::write_number;
 use super::settings::{ARRAY_MARK, NonFinite, Settings};
-use crate::script::libraries::call::{as_array_index, type_name};
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::{JSON_DEPTH_MAX, Meter, Output};
-use crate::script::stack::{Table, Value};
+use crate::libraries::call::{as_array_index, type_name};
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::{JSON_DEPTH_MAX, Meter, Output};
+use crate::stack::{Table, Value};
 
 struct Encoder<'a, 'call> {
     settings: Settings,

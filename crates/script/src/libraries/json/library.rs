@@ -5,9 +5,9 @@ use mlua::{Lua, MultiValue, Table, Value};
 use super::decode::decode;
 use super::encode::encode;
 use super::settings::{ACCESSORS, SharedSettings};
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::{ArgumentFault, LibraryError};
-use crate::script::libraries::export::{Exporter, check_argument_count};
+use crate::libraries::call::Call;
+use crate::libraries::error::{ArgumentFault, LibraryError};
+use crate::libraries::export::{Exporter, check_argument_count};
 
 pub fn library(lua: &Lua, exporter: &Exporter, settings: &SharedSettings) -> mlua::Result<Table> {
     let library = lua.create_table()?;

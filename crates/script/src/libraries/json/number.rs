@@ -2,10 +2,11 @@
 
 use std::io::Write;
 
-use crate::protocol::IntegerText;
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::Output;
-use crate::script::stack::Stack;
+use kvorum_protocol::IntegerText;
+
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::Output;
+use crate::stack::Stack;
 
 /// Room for the longest number, such as `-1.2345678901234e-308`.
 type Buffer = [u8; 32];

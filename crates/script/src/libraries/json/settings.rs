@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::{ArgumentFault, LibraryError};
-use crate::script::stack::{Step, Value};
+use crate::libraries::call::Call;
+use crate::libraries::error::{ArgumentFault, LibraryError};
+use crate::stack::{Step, Value};
 
 /// A table is encoded as an array, even when it is empty, if this field of its metatable is true.
 pub const ARRAY_MARK: &str = "__is_cjson_array";

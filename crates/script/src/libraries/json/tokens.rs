@@ -3,10 +3,10 @@
 
 use super::number::{is_invalid_number, read_number};
 use super::settings::Settings;
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::Output;
-use crate::script::stack::Step;
+use crate::libraries::call::Call;
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::Output;
+use crate::stack::Step;
 
 pub(crate) enum Token<'a> {
     /// A string, a number, a boolean or null.

@@ -4,11 +4,11 @@ use mlua::{Lua, Table};
 
 use super::pack::Packer;
 use super::unpack::Unpacker;
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::{ArgumentFault, LibraryError};
-use crate::script::libraries::export::Exporter;
-use crate::script::libraries::limits::{Output, VALUES_MAX};
-use crate::script::stack::Step;
+use crate::libraries::call::Call;
+use crate::libraries::error::{ArgumentFault, LibraryError};
+use crate::libraries::export::Exporter;
+use crate::libraries::limits::{Output, VALUES_MAX};
+use crate::stack::Step;
 
 /// The part of the input to unpack: at most `limit` values, from byte `offset` (counted from 0).
 #[derive(PartialEq)]

@@ -1,9 +1,9 @@
 //! Writes Lua values as MessagePack, each in its shortest form.
 
-use crate::script::libraries::call::as_array_index;
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::{Meter, Output, PACK_DEPTH_MAX};
-use crate::script::stack::{Table, Value};
+use crate::libraries::call::as_array_index;
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::{Meter, Output, PACK_DEPTH_MAX};
+use crate::stack::{Table, Value};
 
 pub struct Packer<'a, 'call> {
     pub output: Output,

@@ -2,10 +2,10 @@
 
 use smallvec::SmallVec;
 
-use crate::script::libraries::call::Call;
-use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::UNPACK_DEPTH_MAX;
-use crate::script::stack::Step;
+use crate::libraries::call::Call;
+use crate::libraries::error::LibraryError;
+use crate::libraries::limits::UNPACK_DEPTH_MAX;
+use crate::stack::Step;
 
 const EMPTY_TABLE: Step<'_> = Step::Table { elements: 0, fields: 0 };
 

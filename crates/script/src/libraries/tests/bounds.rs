@@ -1,7 +1,7 @@
 //! No call takes stack, memory or time without bound.
 
 use super::harness::{LIMITS, check, run};
-use crate::script::{Limits, Scripts, Stop};
+use crate::{Limits, Scripts, Stop};
 
 /// Runs the cases on an eighth of a thread's usual stack, since a script's own calls may have used the rest.
 fn check_all(cases: &[(&str, &str)]) {

@@ -1,8 +1,9 @@
 //! Runs Lua in the real sandbox, after the definitions in `prelude.lua`.
 
-use crate::protocol::{Protocol, Reply};
-use crate::script::host::PollOnly;
-use crate::script::{Limits, Origin, Program, Scripts, Stop};
+use kvorum_protocol::{Protocol, Reply};
+
+use crate::host::PollOnly;
+use crate::{Limits, Origin, Program, Scripts, Stop};
 
 pub const LIMITS: Limits = Limits { memory_bytes: 256 << 20 };
 

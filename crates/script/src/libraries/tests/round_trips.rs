@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
+use kvorum_runtime::random::simulated::Chance;
 use mlua::{Function, Lua, Value};
 
 use super::harness::LIMITS;
-use crate::random::simulated::Chance;
-use crate::script::host::PollOnly;
-use crate::script::libraries::{fuzzing, install};
-use crate::script::sandbox::Context;
-use crate::script::stack;
+use crate::host::PollOnly;
+use crate::libraries::{fuzzing, install};
+use crate::sandbox::Context;
+use crate::stack;
 
 /// A value that JSON and MessagePack both hold exactly.
 fn generate(lua: &Lua, chance: &mut Chance, depth: usize) -> Value {

@@ -1,13 +1,13 @@
 //! Distances against plain arithmetic.
 
 use fearless_simd::Level;
+use kvorum_runtime::random::simulated::Chance;
 
 use super::super::distance::{Metric, Space};
 use super::super::element::Element;
 use super::super::kernel::{self, Term};
 use super::super::spec::DIMENSIONS_MAX;
 use super::model::draw_unit;
-use crate::random::simulated::Chance;
 
 fn draw_blob(element: Element, dimensions: usize, chance: &mut Chance) -> Vec<u8> {
     let mut blob = Vec::new();

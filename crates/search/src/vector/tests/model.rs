@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_runtime::random::simulated::Chance;
 use roaring::RoaringBitmap;
 
 use super::super::graph::Graph;
 use super::super::hnsw::LIVE_PER_DEAD_MIN;
 use super::super::{Vector, VectorError, VectorIndex, VectorSpec};
-use crate::random::simulated::Chance;
 
 pub(super) const CLUSTER_COUNT: u64 = 8;
 

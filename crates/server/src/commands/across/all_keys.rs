@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::{FilterError, Row, WireError, table};
+use kvorum_keyspace::ScanCursor;
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_protocol::{OwnedArgs, Reply};
+use kvorum_runtime::random;
 use serde::de::DeserializeOwned;
 
-use crate::command::{FilterError, Row, WireError, table};
-use crate::keyspace::ScanCursor;
-use crate::protocol::{OwnedArgs, Reply};
-use crate::random;
-use crate::server::client::{Flow, Session, growing_reply_bytes_max};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::keyspace::{drawn_index, finish_flush};
-use crate::server::commands::scan::append_keys;
-use crate::server::per_group::{
+use crate::client::{Flow, Session, growing_reply_bytes_max};
+use crate::commands::context::CommandContext;
+use crate::commands::keyspace::{drawn_index, finish_flush};
+use crate::commands::scan::append_keys;
+use crate::per_group::{
     Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots, write_slots,
 };
-use crate::server::state::Shared;
-use crate::slot::{KeySlot, SlotSet};
+use crate::state::Shared;
 
 /// The number of keys that KEYS has the groups visit in one round.
 const KEYS_AT_ONCE: usize = 20_000;

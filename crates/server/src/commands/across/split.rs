@@ -2,14 +2,14 @@
 //! and one merged reply.
 
 use bytes::Bytes;
+use kvorum_command::{Row, Run, WireError, parse_integer};
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
 
-use crate::command::{self, Row, Run, WireError, parse_integer};
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
-use crate::server::client::Flow;
-use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
-use crate::server::state::Use;
-use crate::slot::{KeySlot, SlotSet};
+use crate::client::Flow;
+use crate::commands::context::CommandContext;
+use crate::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
+use crate::state::Use;
 
 /// Answers a command that has a [`Merge`], with any number of groups.
 pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
@@ -36,14 +36,15 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }
     Merge::admit_parts(row, args, context.shared).await.map_err(WriteError::Refused)?;
-    let slots = command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
+    let slots =
+        kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
         read_slots(context.shared, context.session, (row, args), slots, words).await.map_err(WriteError::Refused)?
     } else {
         write_slots(context.shared, context.session, (row, args), slots, words).await?
     };
-    let keys = || command::keys_of(row, args).collect::<Vec<_>>();
+    let keys = || kvorum_command::keys_of(row, args).collect::<Vec<_>>();
     match merge {
         Merge::Ok => context.reply.ok(),
         // The parts have happened, so an error would be untrue.
@@ -92,8 +93,9 @@ fn line_length(bytes: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::Protocol;
+
     use super::*;
-    use crate::protocol::Protocol;
 
     fn merged(of_foo: &'static str, of_bar: &'static str) -> Result<String, WireError> {
         let part = |key: &str, value: &'static str| Covered {

@@ -6,24 +6,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::SemaphorePermit;
-
-use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_level, check_name};
-use crate::cluster::{
+use kvorum_command::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_level, check_name};
+use kvorum_command::{AclCommand, AclError, WireError};
+use kvorum_config::Secret;
+use kvorum_control::files::{acl_hash, replace_contents};
+use kvorum_control::replication::UserFailure;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::{
     CONFIG_LEVEL, FileRecord, REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL, StoredUsers, UserEdits, UserRules,
 };
-use crate::collections::CollectTree;
-use crate::command::{AclCommand, AclError, WireError};
-use crate::config::Secret;
-use crate::files::{acl_hash, replace_contents};
-use crate::protocol::{Args, Reply};
-use crate::raft;
-use crate::replication::UserFailure;
-use crate::server::client::{Flow, Session};
-use crate::server::commands::clients::acl_reports;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::peer_questions::{Question, ask};
-use crate::server::state::Shared;
+use tokio::sync::SemaphorePermit;
+
+use crate::client::{Flow, Session};
+use crate::commands::clients::acl_reports;
+use crate::commands::context::CommandContext;
+use crate::commands::peer_questions::{Question, ask};
+use crate::state::Shared;
 
 /// How long a change waits behind this node's other changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -162,7 +161,7 @@ async fn delete_users(args: &Args<'_>, shared: &Shared) -> Result<usize, Failure
 async fn load(shared: &Shared) -> Result<(), Failure> {
     let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
     let channels = shared.parameters.tunables().acl_pubsub_default;
-    let file = raft::blocking(move || UserFile::read(&path, channels)).await??;
+    let file = kvorum_raft::blocking(move || UserFile::read(&path, channels)).await??;
     change(shared, Some(&file), |stored| Ok(file.edits(stored, shared.replication.replicas.node()))).await.map(drop)
 }
 
@@ -195,7 +194,7 @@ pub async fn save_with(
     let accounts = shared.users.all();
     let users: Vec<_> = accounts.iter().map(|(name, account)| (&name[..], as_written(name, &account.user))).collect();
     let file = UserFile::of_users(users.iter().map(|(name, user)| (*name, user)))?;
-    let written = raft::blocking(move || write(file)).await??;
+    let written = kvorum_raft::blocking(move || write(file)).await??;
     record(Some(written)).await?;
     Ok(())
 }

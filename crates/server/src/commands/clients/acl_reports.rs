@@ -1,11 +1,12 @@
 //! ACL: the subcommands that change no user.
 
-use crate::acl::{DEFAULT_USER, Selector, User, category_named, hex, user_line};
-use crate::clock::Timestamp;
-use crate::command::{AclError, Category, WireError, integer_argument, table};
-use crate::protocol::{Args, Reply};
-use crate::random;
-use crate::server::state::Shared;
+use kvorum_command::acl::{DEFAULT_USER, Selector, User, category_named, hex, user_line};
+use kvorum_command::{AclError, Category, WireError, integer_argument, table};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::random;
+
+use crate::state::Shared;
 
 const PASSWORD_BITS_DEFAULT: i64 = 256;
 const PASSWORD_BITS_MAX: usize = 4096;

@@ -3,16 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::collections::CollectTree;
-use crate::command::{ClientCommand, WireError, parse_integer};
-use crate::protocol::{Args, Protocol};
-use crate::server::client::{Flow, ReplyMode};
-use crate::server::commands::clients::connection::is_client_text;
-use crate::server::commands::clients::selection::{Purpose, Selection};
-use crate::server::commands::clients::{client_search, tracking};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::wait::timeout_argument;
-use crate::server::state::{ClientFilter, Paused, Unblocked};
+use kvorum_command::{ClientCommand, WireError, parse_integer};
+use kvorum_protocol::{Args, Protocol};
+use kvorum_runtime::collections::CollectTree;
+
+use crate::client::{Flow, ReplyMode};
+use crate::commands::clients::connection::is_client_text;
+use crate::commands::clients::selection::{Purpose, Selection};
+use crate::commands::clients::{client_search, tracking};
+use crate::commands::context::CommandContext;
+use crate::commands::wait::timeout_argument;
+use crate::state::{ClientFilter, Paused, Unblocked};
 
 pub async fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     match answer(command, args, context).await {
@@ -207,9 +208,10 @@ fn parse_unblock(args: &Args<'_>) -> Result<(i64, Unblocked), WireError> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
-    use crate::server::commands::fixture::args;
+    use crate::commands::fixture::args;
 
     fn filter(words: &[&str]) -> Result<ClientFilter, String> {
         let words = OwnedArgs::from_words(words);

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::NodeId;
-use crate::collections::CollectTree;
-use crate::server::commands::clients::selection::Selection;
-use crate::server::commands::peer_questions::{self, PIECE_BYTES_MAX, Question, ask};
-use crate::server::state::{Client, ClientFilter, Shared, Signal, Unblocked};
+use crate::commands::clients::selection::Selection;
+use crate::commands::peer_questions::{self, PIECE_BYTES_MAX, Question, ask};
+use crate::state::{Client, ClientFilter, Shared, Signal, Unblocked};
 
 /// A longer list of ids is not sent to the peers. They list all clients, and this node picks.
 const IDS_SENT_MAX: usize = 1024;

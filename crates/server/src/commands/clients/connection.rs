@@ -2,13 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::acl::DEFAULT_USER;
-use crate::command::{Denial, DenialReason, WireError, database_argument, modules_reply, parse_integer};
-use crate::protocol::{Args, Protocol, Reply};
-use crate::server::client::Session;
-use crate::server::commands::context::{CommandContext, REDIS_VERSION};
-use crate::server::state::{CLIENT_TEXT_BYTES_MAX, Shared};
-use crate::server::stats::DenialContext;
+use kvorum_command::acl::DEFAULT_USER;
+use kvorum_command::{Denial, DenialReason, WireError, database_argument, modules_reply, parse_integer};
+use kvorum_protocol::{Args, Protocol, Reply};
+
+use crate::client::Session;
+use crate::commands::context::{CommandContext, REDIS_VERSION};
+use crate::state::{CLIENT_TEXT_BYTES_MAX, Shared};
+use crate::stats::DenialContext;
 
 pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match (args.len(), args.get(1)) {
@@ -195,8 +196,9 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     fn parse(words: &[&'static str]) -> Result<String, String> {
         let words = OwnedArgs::from_words(words);

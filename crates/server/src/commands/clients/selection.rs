@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collections::CollectTree;
-use crate::command::{Argv, FilterError, Keyword, WireError, parse_integer};
-use crate::keyspace::DATABASE_COUNT;
-use crate::protocol::Args;
-use crate::server::state::{ClientFilter, Shared};
+use kvorum_command::{Argv, FilterError, Keyword, WireError, parse_integer};
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Args;
+use kvorum_runtime::collections::CollectTree;
+
+use crate::state::{ClientFilter, Shared};
 
 /// The letters that Valkey knows. Kvorum's clients never have some of these flags.
 const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";

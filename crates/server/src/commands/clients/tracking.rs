@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use kvorum_command::{TrackingError, WireError, parse_integer};
+use kvorum_protocol::Args;
 
-use crate::command::{TrackingError, WireError, parse_integer};
-use crate::protocol::Args;
-use crate::server::client::SessionTracking;
-use crate::server::commands::context::CommandContext;
-use crate::server::state::{ClientFilter, Redirect, Registration, Shared, TrackingMode, TrackingOptions};
+use crate::client::SessionTracking;
+use crate::commands::context::CommandContext;
+use crate::state::{ClientFilter, Redirect, Registration, Shared, TrackingMode, TrackingOptions};
 
 /// The most prefixes of one client, and the longest prefix.
 const PREFIX_COUNT_MAX: usize = 1024;

@@ -8,13 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Address, ClusterView, GroupId, NodeId, Order, Topology};
-use crate::command::{ClusterChange, WireError, integer_argument};
-use crate::protocol::Args;
-use crate::rebalance;
-use crate::replication::{Failure, Replication};
-use crate::server::commands::context::CommandContext;
-use crate::task;
+use kvorum_command::{ClusterChange, WireError, integer_argument};
+use kvorum_control::rebalance;
+use kvorum_control::replication::{Failure, Replication};
+use kvorum_protocol::Args;
+use kvorum_runtime::task;
+use kvorum_topology::{Address, ClusterView, GroupId, NodeId, Order, Topology};
+
+use crate::commands::context::CommandContext;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Its replicas are copied to others first.

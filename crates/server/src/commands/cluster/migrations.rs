@@ -9,16 +9,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::clock::Timestamp;
-use crate::cluster::{GroupId, NodeId, Topology};
-use crate::collections::{CollectTree, SortedMap};
-use crate::command::{ClusterMigration, WireError, integer_argument};
-use crate::protocol::{Args, Reply};
-use crate::replication::Replication;
-use crate::server::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
-use crate::server::commands::context::CommandContext;
-use crate::server::state::{KeySlotRange, Migration, MigrationState, Shared};
-use crate::slot::{KeySlot, Slot};
+use kvorum_command::{ClusterMigration, WireError, integer_argument};
+use kvorum_control::replication::Replication;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{GroupId, NodeId, Topology};
+
+use crate::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
+use crate::commands::context::CommandContext;
+use crate::state::{KeySlotRange, Migration, MigrationState, Shared};
 
 /// What one job is to move, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,17 +6,18 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::acl::DEFAULT_USER;
-use crate::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
-use crate::cluster::{Address, KEY_LEVEL, MetaOp, WantedSpread};
-use crate::command::WireError;
-use crate::config::Secret;
-use crate::files::acl_hash;
-use crate::protocol::{Args, Reply};
-use crate::replication::{Replication, check_resolvable};
-use crate::server::commands::context::CommandContext;
-use crate::server::state::{Meeting, Shared};
-use crate::slot::Spread;
+use kvorum_command::WireError;
+use kvorum_command::acl::DEFAULT_USER;
+use kvorum_config::Secret;
+use kvorum_control::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
+use kvorum_control::files::acl_hash;
+use kvorum_control::replication::{Replication, check_resolvable};
+use kvorum_protocol::slot::Spread;
+use kvorum_protocol::{Args, Reply};
+use kvorum_topology::{Address, KEY_LEVEL, MetaOp, WantedSpread};
+
+use crate::commands::context::CommandContext;
+use crate::state::{Meeting, Shared};
 
 const PROTECTED: &str = "DENIED without a password, protected mode lets no node of another host join: give all nodes \
                          the same --requirepass, or --protected-mode no";

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_config::tls::Stream;
+use kvorum_control::bootstrap::{Callee, Origin};
+use kvorum_protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::bootstrap::{Callee, Origin};
-use crate::command::WireError;
-use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::server::commands::cluster::node_calls::{self, Trust};
-use crate::server::state::Shared;
-use crate::tls::Stream;
+use crate::commands::cluster::node_calls::{self, Trust};
+use crate::state::Shared;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
 pub const QUESTIONERS_MAX: usize = 64;

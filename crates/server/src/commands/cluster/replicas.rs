@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::{Absent, ClusterView, GroupId, NodeId};
-use crate::collections::{CollectTree, SortedMap};
-use crate::server::state::ClientNames;
-use crate::slot::{KeySlot, Slot};
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::{Absent, ClusterView, GroupId, NodeId};
+
+use crate::state::ClientNames;
 
 /// Neighbouring key slots, both ends included, that the same nodes serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,9 +66,10 @@ pub fn ranges_with_followers(view: &ClusterView<'_>, absent: &Absent) -> Vec<Ser
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::slot::KEY_SLOT_COUNT;
+    use kvorum_topology::{Hints, fixture_node, fixture_topology};
+
     use super::*;
-    use crate::cluster::{Hints, fixture_node, fixture_topology};
-    use crate::slot::KEY_SLOT_COUNT;
 
     #[test]
     fn every_leader_is_first_listed_as_a_leader_and_nearly_all_key_slots_have_all_followers() {

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::command::{Argv, FilterError, Keyword, WireError};
-use crate::group::Group;
-use crate::protocol::Args;
-use crate::server::commands::cluster::slots::key_slot;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::read_all;
-use crate::server::per_group::{ReadAllError, read_led};
-use crate::slot::{KEY_SLOT_COUNT, KeySlot};
+use kvorum_command::{Argv, FilterError, Keyword, WireError};
+use kvorum_group::Group;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
+
+use crate::commands::cluster::slots::key_slot;
+use crate::commands::context::CommandContext;
+use crate::commands::led::read_all;
+use crate::per_group::{ReadAllError, read_led};
 
 #[derive(Debug)]
 enum Selection {

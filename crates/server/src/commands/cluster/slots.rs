@@ -12,16 +12,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::{ClusterSlots, WireError, integer_argument};
+use kvorum_control::replication::Replication;
+use kvorum_group::{Group, Held};
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_topology::{GroupId, Move, MoveId, NodeId, Topology};
 use tokio::time::Instant;
 
-use crate::cluster::{GroupId, Move, MoveId, NodeId, Topology};
-use crate::command::{ClusterSlots, WireError, integer_argument};
-use crate::group::{Group, Held};
-use crate::protocol::Args;
-use crate::replication::Replication;
-use crate::server::commands::context::CommandContext;
-use crate::server::state::{KeySlotRange, Stay};
-use crate::slot::{KeySlot, Slot};
+use crate::commands::context::CommandContext;
+use crate::state::{KeySlotRange, Stay};
 
 /// How moves are told of that a command of an operator started.
 pub const BY_OPERATOR: &str = "an operator asked for it";

@@ -7,23 +7,26 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-use crate::clock::Timestamp;
-use crate::cluster::{Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
-use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument};
-use crate::group::NoLeader;
-use crate::keyspace::{Bucket, Keyspace};
-use crate::protocol::{Args, Reply};
-use crate::raft::PeerState;
-use crate::replication::{Failure, Replication};
-use crate::server::commands::cluster::change::{self, registered};
-use crate::server::commands::cluster::node_calls::{self, Trust};
-use crate::server::commands::cluster::replicas::{PortForm, ranges_with_followers};
-use crate::server::commands::cluster::{migrations, slot_stats, slots};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::route_in_time;
-use crate::server::per_group::read_led;
-use crate::slot::{KeySlot, Slots};
-use crate::tls::Tls;
+use kvorum_command::{ClusterChange, ClusterCommand, WireError, integer_argument};
+use kvorum_config::tls::Tls;
+use kvorum_control::replication::{Failure, Replication};
+use kvorum_group::NoLeader;
+use kvorum_keyspace::{Bucket, Keyspace};
+use kvorum_protocol::slot::{KeySlot, Slots};
+use kvorum_protocol::{Args, Reply};
+use kvorum_raft::PeerState;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_topology::{
+    Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology,
+};
+
+use crate::commands::cluster::change::{self, registered};
+use crate::commands::cluster::node_calls::{self, Trust};
+use crate::commands::cluster::replicas::{PortForm, ranges_with_followers};
+use crate::commands::cluster::{migrations, slot_stats, slots};
+use crate::commands::context::CommandContext;
+use crate::commands::led::route_in_time;
+use crate::per_group::read_led;
 
 /// Each of them waits for a leader.
 const READ_TRIES_MAX: usize = 5;

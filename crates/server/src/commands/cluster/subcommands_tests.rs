@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use kvorum_protocol::Protocol;
+use kvorum_topology::{Absent, Hints, fixture_node as node_id, fixture_topology as topology};
+
 use super::*;
-use crate::cluster::{Absent, Hints, fixture_node as node_id, fixture_topology as topology};
-use crate::protocol::Protocol;
-use crate::server::commands::fixture::args;
+use crate::commands::fixture::args;
 
 fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
     let mut reply = Reply::new(protocol);

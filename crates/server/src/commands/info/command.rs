@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::collections::CollectTree;
-use crate::command::{WireError, parse_integer};
-use crate::protocol::Args;
-use crate::server::commands::across;
-use crate::server::commands::context::{CommandContext, REDIS_VERSION};
-use crate::server::commands::info::figures::{Figures, Section};
-use crate::server::commands::info::text;
-use crate::server::per_group::awaited_keys_elsewhere;
+use kvorum_command::{WireError, parse_integer};
+use kvorum_protocol::Args;
+use kvorum_runtime::collections::CollectTree;
+
+use crate::commands::across;
+use crate::commands::context::{CommandContext, REDIS_VERSION};
+use crate::commands::info::figures::{Figures, Section};
+use crate::commands::info::text;
+use crate::per_group::awaited_keys_elsewhere;
 
 /// The sections that the words ask for, each once; as in Redis, a word that names none is passed over.
 fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Section> {

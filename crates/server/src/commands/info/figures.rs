@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::FollowStatus;
-use crate::cluster::GroupId;
-use crate::config::Storage;
-use crate::keyspace::{DATABASE_COUNT, KeyCounts};
-use crate::metrics::{CommandCounts, SpillFigures};
-use crate::server::state::{
+use kvorum_config::Storage;
+use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::metrics::{CommandCounts, SpillFigures};
+use kvorum_runtime::task::{self, Stretch};
+use kvorum_topology::FollowStatus;
+use kvorum_topology::GroupId;
+
+use crate::state::{
     ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
 };
-use crate::server::stats::{PerSecond, UsageFigures};
-use crate::task::{self, Stretch};
+use crate::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,7 +156,7 @@ pub struct ScriptFigures {
 pub struct ServerFigures {
     pub os: String,
     pub run_id: String,
-    pub certificate_expiries: Vec<crate::tls::Expiry>,
+    pub certificate_expiries: Vec<kvorum_config::tls::Expiry>,
     pub port: u16,
     pub binds: Vec<String>,
     pub now: Timestamp,
@@ -351,7 +352,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
         started,
         uptime_seconds: Boottime::now().saturating_since(started_boottime).as_secs(),
         hz,
-        executable: crate::platform::program_path().map(|file| path(&file)).unwrap_or_default(),
+        executable: kvorum_runtime::platform::program_path().map(|file| path(&file)).unwrap_or_default(),
         availability_zone: shared.parameters.tunables().availability_zone.clone(),
         config_file: shared.config_file.as_deref().map(path).unwrap_or_default(),
     }

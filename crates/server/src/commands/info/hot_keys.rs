@@ -7,13 +7,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::{HotKeysCommand, HotKeysError, parse_integer};
-use crate::protocol::{Args, Reply};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::key_surveys::{Survey, nodes_not_covered, reports};
-use crate::server::state::Shared;
-use crate::server::stats::{KeyName, Metric, Owner, Plan, Report, Sums};
-use crate::slot::KEY_SLOT_COUNT;
+use kvorum_command::{HotKeysCommand, HotKeysError, parse_integer};
+use kvorum_protocol::slot::KEY_SLOT_COUNT;
+use kvorum_protocol::{Args, Reply};
+
+use crate::commands::context::CommandContext;
+use crate::commands::info::key_surveys::{Survey, nodes_not_covered, reports};
+use crate::state::Shared;
+use crate::stats::{KeyName, Metric, Owner, Plan, Report, Sums};
 
 const METRICS: [(&str, Metric); 2] = [("CPU", Metric::Cpu), ("NET", Metric::Net)];
 const KEY_COUNT_MAX: usize = 64;

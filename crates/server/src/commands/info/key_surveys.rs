@@ -10,17 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
+use kvorum_command::acl::Permissions;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Permissions;
-use crate::cluster::NodeId;
-use crate::collections::{CollectTree, SortedMap};
-use crate::raft;
-use crate::server::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
-use crate::server::commands::peer_questions::{Question, ask_within, encode};
-use crate::server::state::Shared;
-use crate::server::stats::{KeyName, Load, Metric, Owner, Plan, Report};
+use crate::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
+use crate::commands::peer_questions::{Question, ask_within, encode};
+use crate::state::Shared;
+use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report};
 
 /// How many keys the status page lists.
 pub(super) const LISTED_KEYS_MAX: usize = 20;
@@ -47,7 +46,7 @@ pub(crate) enum Survey {
 
 /// The hottest keys of the cluster, for the status page.
 #[derive(Debug)]
-pub(crate) struct HottestKeys {
+pub struct HottestKeys {
     /// With their loads per 1000 seconds.
     pub keys: Vec<(KeyName, Load)>,
     pub nodes_not_covered: Vec<String>,
@@ -68,7 +67,7 @@ impl Survey {
                 Vec::new()
             }
             Self::Report { owner, reader } => {
-                raft::blocking(move || encode(&shared.hot_keys.report(owner, &Permissions::decode(&reader))))
+                kvorum_raft::blocking(move || encode(&shared.hot_keys.report(owner, &Permissions::decode(&reader))))
                     .await
                     .ok()?
             }
@@ -110,7 +109,7 @@ pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, shared: &Sh
 }
 
 /// Counts the cluster's requests for a few seconds.
-pub(crate) async fn hottest_keys(reader: &Permissions, shared: &Arc<Shared>) -> HottestKeys {
+pub async fn hottest_keys(reader: &Permissions, shared: &Arc<Shared>) -> HottestKeys {
     // The session outlasts the wait, so that it is still there when its report is asked for.
     let mut plan = Plan::new(vec![Metric::Requests]);
     plan.duration = Some(MEASURED_TIME + 2 * ANSWER_WAIT_MAX);

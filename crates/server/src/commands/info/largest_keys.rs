@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvorum_command::acl::{DatabaseSet, Permissions};
+use kvorum_keyspace::{DATABASE_COUNT, Keyspace, ScanCursor};
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::random;
+use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::{DatabaseSet, Permissions};
-use crate::clock::Timestamp;
-use crate::cluster::GroupId;
-use crate::keyspace::{DATABASE_COUNT, Keyspace, ScanCursor};
-use crate::server::commands::info::key_surveys::{LISTED_KEYS_MAX, Survey};
-use crate::server::state::Shared;
-use crate::server::stats::KeyName;
-use crate::slot::{KEY_SLOT_COUNT, KeySlot};
-use crate::{raft, random};
+use crate::commands::info::key_surveys::{LISTED_KEYS_MAX, Survey};
+use crate::state::Shared;
+use crate::stats::KeyName;
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long a scan waits for those that others have asked for.
@@ -28,7 +28,7 @@ pub(super) const LARGEST_WAIT_MAX: Duration = Duration::from_secs(10);
 const KEYS_PER_STEP: usize = 256;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LargeKey {
+pub struct LargeKey {
     pub name: KeyName,
     pub database: u8,
     pub value_type: String,
@@ -38,7 +38,7 @@ pub(crate) struct LargeKey {
 
 /// What one scan, or those of all servers, have found.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Scanned {
+pub struct Scanned {
     /// The largest first.
     pub keys: Vec<LargeKey>,
     pub scanned_count: u64,
@@ -48,7 +48,7 @@ pub(crate) struct Scanned {
 }
 
 /// The largest keys that `reader` may read, and the groups that no leader has scanned.
-pub(crate) async fn largest_keys(reader: &Permissions, shared: &Arc<Shared>) -> (Scanned, Vec<GroupId>) {
+pub async fn largest_keys(reader: &Permissions, shared: &Arc<Shared>) -> (Scanned, Vec<GroupId>) {
     let mut all = Scanned::default();
     let survey = Survey::Largest { reader: reader.encoded().clone() };
     for scanned in survey.ask_everywhere::<Scanned>(shared).await.into_values() {
@@ -74,7 +74,7 @@ pub(super) async fn scan_here(shared: Arc<Shared>, reader: Bytes) -> Option<Scan
         scanned.groups = groups.iter().map(|group| group.id()).collect();
         scanned
     };
-    raft::blocking(scan).await.ok()
+    kvorum_raft::blocking(scan).await.ok()
 }
 
 impl Scanned {
@@ -144,10 +144,11 @@ impl Scanned {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_command::acl::User;
+    use kvorum_keyspace::{Bucket, HashSecret, Position, SlotState, Value};
+    use kvorum_protocol::slot::Slot;
+
     use super::*;
-    use crate::acl::User;
-    use crate::keyspace::{Bucket, HashSecret, Position, SlotState, Value};
-    use crate::slot::Slot;
 
     #[test]
     fn a_scan_sees_each_key_once_or_says_how_many_it_has_skipped() {

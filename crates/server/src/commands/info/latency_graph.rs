@@ -2,7 +2,7 @@
 //!
 //! Below each spike stands, from top to bottom, how long ago it was.
 
-use crate::server::stats::{LatencySample, LatencySeries};
+use crate::stats::{LatencySample, LatencySeries};
 
 /// Spikes side by side; those that follow go below.
 const COLUMNS: usize = 80;

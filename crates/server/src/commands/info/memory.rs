@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::MemoryCommand;
-use crate::config::EvictionPolicy;
-use crate::keyspace::DATABASE_COUNT;
-use crate::ledger::signed;
-use crate::protocol::Reply;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::figures::{self, Figures};
+use kvorum_command::MemoryCommand;
+use kvorum_config::EvictionPolicy;
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::Reply;
+use kvorum_runtime::ledger::signed;
+
+use crate::commands::context::CommandContext;
+use crate::commands::info::figures::{self, Figures};
 
 /// Below this there is nothing to diagnose; Redis's number.
 const DATASET_BYTES_MIN: u64 = 5 << 20;
@@ -169,11 +170,11 @@ fn findings(figures: &Figures) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_protocol::Protocol;
     use redis_protocol::resp2::types::OwnedFrame as Frame;
 
     use super::*;
-    use crate::protocol::Protocol;
-    use crate::server::commands::info::figures::GroupFigures;
+    use crate::commands::info::figures::GroupFigures;
 
     fn figures(keys: u64, bytes: u64) -> Figures {
         let mut group = GroupFigures { leads: true, keys, keyspace_bytes: bytes, ..GroupFigures::default() };

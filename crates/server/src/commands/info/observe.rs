@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Timestamp;
-use crate::collections::SortedMap;
-use crate::command::{self, LatencyCommand, SlowlogCommand, WireError, integer_argument};
-use crate::group::Group;
-use crate::metrics::LatencyCounts;
-use crate::protocol::{Args, Reply};
-use crate::raft;
-use crate::server::client::Flow;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::info::{latency_graph, write_stages};
-use crate::server::per_group::digest_elsewhere;
-use crate::server::stats::{LatencyEvent, LatencySeries};
+use kvorum_command::{LatencyCommand, SlowlogCommand, WireError, integer_argument};
+use kvorum_group::Group;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::LatencyCounts;
+
+use crate::client::Flow;
+use crate::commands::context::CommandContext;
+use crate::commands::info::{latency_graph, write_stages};
+use crate::per_group::digest_elsewhere;
+use crate::stats::{LatencyEvent, LatencySeries};
 
 const SLOWLOG_ENTRIES_DEFAULT: usize = 10;
 /// DEBUG SLEEP holds up its own connection only, and not for ever.
@@ -184,12 +184,12 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
         }
         Ok(Debug::Digest) => digest(context).await,
         Ok(Debug::Work) => {
-            context.reply.map(command::table::rows_and_subcommands().filter(|row| !row.is_container()).count());
-            for row in command::table::rows_and_subcommands().filter(|row| !row.is_container()) {
+            context.reply.map(kvorum_command::table::rows_and_subcommands().filter(|row| !row.is_container()).count());
+            for row in kvorum_command::table::rows_and_subcommands().filter(|row| !row.is_container()) {
                 [row.name, row.work.name()].iter().for_each(|word| context.reply.bulk(word.as_bytes()));
             }
         }
-        Ok(Debug::Help) => command::help_reply(args, context.reply),
+        Ok(Debug::Help) => kvorum_command::help_reply(args, context.reply),
         Err(error) => error.reply(context.reply),
     }
 }
@@ -208,7 +208,7 @@ async fn digest(context: &mut CommandContext<'_>) {
     // Turned, so that a key in another group makes a difference.
     let of_group = |group: &Arc<Group>| group.keyspace().digest().rotate_left(group.id().0);
     let sum = move || groups.iter().map(of_group).fold(elsewhere, u64::wrapping_add);
-    match raft::blocking(sum).await {
+    match kvorum_raft::blocking(sum).await {
         // As many digits as Redis's SHA-1 has.
         Ok(digest) => context.reply.simple(&format!("{digest:040x}")),
         // A panic ends the process; a runtime that is being stopped leaves the work.
@@ -269,7 +269,7 @@ pub fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let stopping = *context.shared.stop_requested.borrow();
     match parse_shutdown(args) {
         Ok(Shutdown::Stop)
-            if context.shared.replication.replicas.topology().storage() == crate::config::Storage::Memory
+            if context.shared.replication.replicas.topology().storage() == kvorum_config::Storage::Memory
                 && args.iter().any(|word| word.eq_ignore_ascii_case(b"save")) =>
         {
             WireError::SaveWithoutDisk.reply(context.reply);
@@ -287,12 +287,13 @@ pub fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::metrics::LatencyHistogram;
-    use crate::protocol::Protocol;
-    use crate::server::commands::fixture::args;
+    use kvorum_protocol::Protocol;
+    use kvorum_runtime::metrics::LatencyHistogram;
 
-    fn words(line: &str) -> crate::protocol::OwnedArgs {
+    use super::*;
+    use crate::commands::fixture::args;
+
+    fn words(line: &str) -> kvorum_protocol::OwnedArgs {
         args(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 

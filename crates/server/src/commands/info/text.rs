@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
-use crate::cluster::{FollowStatus, LinkState};
-use crate::command::{MODULE_VERSION, MODULES};
-use crate::config::Storage;
-use crate::keyspace::DATABASE_COUNT;
-use crate::server::commands::context::REDIS_VERSION;
-use crate::server::commands::info::figures::{Figures, ScriptFigures, Section, ratio};
+use kvorum_command::{MODULE_VERSION, MODULES};
+use kvorum_config::Storage;
+use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_topology::{FollowStatus, LinkState};
+
+use crate::commands::context::REDIS_VERSION;
+use crate::commands::info::figures::{Figures, ScriptFigures, Section, ratio};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

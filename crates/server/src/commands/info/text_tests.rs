@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use kvorum_runtime::metrics::{CommandCounts, CommandStats};
+
 use super::*;
-use crate::metrics::{CommandCounts, CommandStats};
-use crate::server::commands::info::figures::GroupFigures;
+use crate::commands::info::figures::GroupFigures;
 
 fn text(sections: &[Section], figures: &Figures) -> String {
     render(&sections.iter().copied().collect(), figures)
@@ -23,7 +24,7 @@ fn two_groups() -> Figures {
         applied_index: 70,
         keys: 5,
         databases: std::array::from_fn(|database| match database {
-            0 => crate::keyspace::KeyCounts { keys: 5, keys_with_ttl: 2 },
+            0 => kvorum_keyspace::KeyCounts { keys: 5, keys_with_ttl: 2 },
             _ => Default::default(),
         }),
         keyspace_bytes: 400,

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_command::Flag;
+use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::COMMIT_TIMES;
+use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, Timestamp};
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
-use crate::command::{self, Flag};
-use crate::metrics::COMMIT_TIMES;
-use crate::server::commands::info::figures::lookups;
-use crate::server::commands::peer_questions::{Question, ask};
-use crate::server::state::Shared;
-use crate::server::stats::{Durations, TrafficSample};
+use crate::commands::info::figures::lookups;
+use crate::commands::peer_questions::{Question, ask};
+use crate::state::Shared;
+use crate::stats::{Durations, TrafficSample};
 
 /// What one node reports about itself.
 #[derive(Debug, Serialize, Deserialize)]
@@ -107,7 +107,7 @@ impl Totals {
 
 /// Blocking commands are left out, because their time says nothing about the server.
 fn latencies(shared: &Shared) -> Durations {
-    let blocks = |name: &str| command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
+    let blocks = |name: &str| kvorum_command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
     let mut sums = Durations::default();
     for (_, counts) in shared.stats.commands.used().filter(|(name, _)| !blocks(name)) {
         sums.add(counts.latency.buckets());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::metrics::{LatencyCounts, WriteStage, WriteStages};
+use kvorum_runtime::metrics::{LatencyCounts, WriteStage, WriteStages};
 
 const TOTAL: &str = "total";
 

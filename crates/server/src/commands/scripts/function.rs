@@ -6,19 +6,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Boottime, ProcessorTime};
-use crate::cluster::{
+use kvorum_command::{FunctionCommand, FunctionError, WireError, open_libraries};
+use kvorum_control::replication::LibraryFailure;
+use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::clock::{Boottime, ProcessorTime};
+use kvorum_script::{Limits, ScriptError, Stop};
+use kvorum_topology::{
     CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary,
 };
-use crate::command::{FunctionCommand, FunctionError, WireError, open_libraries};
-use crate::protocol::{Args, Reply};
-use crate::replication::LibraryFailure;
-use crate::script::{Limits, ScriptError, Stop};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::keyspace::is_flush_mode;
-use crate::server::commands::peer_questions::{Question, ask_all};
-use crate::server::commands::scripts::{function_reports, script};
-use crate::server::state::{RunningFunction, ScriptKind, Shared, to_stored};
+
+use crate::commands::context::CommandContext;
+use crate::commands::keyspace::is_flush_mode;
+use crate::commands::peer_questions::{Question, ask_all};
+use crate::commands::scripts::{function_reports, script};
+use crate::state::{RunningFunction, ScriptKind, Shared, to_stored};
 
 /// How long a library's code may take to register its functions; Redis's limit.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
@@ -73,7 +74,7 @@ async fn answer(
 }
 
 /// Makes these the cluster's only libraries, on behalf of a followed Redis. False if that has to be tried again.
-pub(crate) async fn reset_libraries(sources: Vec<Vec<u8>>, shared: &Arc<Shared>) -> Result<bool, String> {
+pub async fn reset_libraries(sources: Vec<Vec<u8>>, shared: &Arc<Shared>) -> Result<bool, String> {
     let Ok(added) = script::compile(shared, move |shared| register(&sources, shared)).await else { return Ok(false) };
     match change(LibraryEdit::Reset(added.map_err(|error| error.to_string())?), shared).await {
         Ok(()) => Ok(true),

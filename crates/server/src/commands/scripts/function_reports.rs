@@ -1,9 +1,10 @@
 //! FUNCTION LIST, DUMP and STATS. They answer from the stored libraries and run no Lua.
 
-use crate::cluster::{Libraries, StoredFunction, StoredLibrary};
-use crate::command::{FunctionError, GLOB_STEPS_MAX, WireError, dump_libraries, glob_matches_ignoring_case};
-use crate::protocol::{Args, Reply};
-use crate::server::state::{RunningFunction, flags_of};
+use kvorum_command::{FunctionError, GLOB_STEPS_MAX, WireError, dump_libraries, glob_matches_ignoring_case};
+use kvorum_protocol::{Args, Reply};
+use kvorum_topology::{Libraries, StoredFunction, StoredLibrary};
+
+use crate::state::{RunningFunction, flags_of};
 
 const ENGINE: &[u8] = b"LUA";
 

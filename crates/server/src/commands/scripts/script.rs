@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use crate::command::{FunctionError, ScriptCommand, WireError};
-use crate::protocol::{Args, Reply};
-use crate::raft;
-use crate::script::Origin;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::keyspace::is_flush_mode;
-use crate::server::commands::peer_questions::{Question, ask_all};
-use crate::server::commands::scripts::script_sharing;
-use crate::server::state::{ScriptKind, Shared};
+use kvorum_command::{FunctionError, ScriptCommand, WireError};
+use kvorum_protocol::{Args, Reply};
+use kvorum_script::Origin;
+
+use crate::commands::context::CommandContext;
+use crate::commands::keyspace::is_flush_mode;
+use crate::commands::peer_questions::{Question, ask_all};
+use crate::commands::scripts::script_sharing;
+use crate::state::{ScriptKind, Shared};
 
 pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
@@ -59,7 +59,7 @@ pub async fn compile<T: Send + 'static>(
 ) -> Result<T, WireError> {
     let permit = shared.computing.clone().acquire_owned().await.map_err(|_| FunctionError::Interrupted)?;
     let shared = shared.clone();
-    let done = raft::blocking(move || {
+    let done = kvorum_raft::blocking(move || {
         let _permit = permit;
         work(&shared)
     });

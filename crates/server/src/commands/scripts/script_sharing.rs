@@ -10,18 +10,18 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use kvorum_command::{NodeCommand, Run, ScriptSource};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_script::{Origin, Script};
+use kvorum_topology::NodeId;
 
-use crate::clock::Timestamp;
-use crate::cluster::NodeId;
-use crate::collections::CollectTree;
-use crate::command::{NodeCommand, Run, ScriptSource};
-use crate::script::{Origin, Script};
-use crate::server::client::Queued;
-use crate::server::commands::peer_questions::{
+use crate::client::Queued;
+use crate::commands::peer_questions::{
     ANSWER_WAIT_MAX, PIECE_BYTES_MAX, Question, ScriptStart, ask, ask_all, ask_within,
 };
-use crate::server::commands::scripts::script::compile;
-use crate::server::state::{FlushStamp, Shared};
+use crate::commands::scripts::script::compile;
+use crate::state::{FlushStamp, Shared};
 
 /// SHA-1s in one question.
 const SHAS_ASKED_MAX: usize = 1024;

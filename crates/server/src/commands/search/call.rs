@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::acl::PrefixAccess;
+use kvorum_command::{AclError, IndexError, Row, SearchCommand, WireError};
+use kvorum_control::replication::Catalog;
+use kvorum_group::IndexId;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::SlotSet;
+use kvorum_search::{Definition, SearchError};
 use serde::de::DeserializeOwned;
 
-use crate::acl::PrefixAccess;
-use crate::command::{AclError, IndexError, Row, SearchCommand, WireError};
-use crate::group::IndexId;
-use crate::protocol::Args;
-use crate::replication::Catalog;
-use crate::search::{Definition, SearchError};
-use crate::server::client::Session;
-use crate::server::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
-use crate::server::state::{RowRoom, Shared};
-use crate::slot::SlotSet;
+use crate::client::Session;
+use crate::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
+use crate::state::{RowRoom, Shared};
 
 /// Why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]

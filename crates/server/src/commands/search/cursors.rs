@@ -1,12 +1,13 @@
 //! FT.CURSOR READ and DEL. `state/searches.rs` keeps the cursors.
 
-use crate::command::{IndexError, WireError, parse_integer};
-use crate::protocol::Reply;
-use crate::replication::Catalog;
-use crate::server::client::{append_long, compute_reply, offload_if_long};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::search::call::{Call, Failure};
-use crate::server::state::Cursor;
+use kvorum_command::{IndexError, WireError, parse_integer};
+use kvorum_control::replication::Catalog;
+use kvorum_protocol::Reply;
+
+use crate::client::{append_long, compute_reply, offload_if_long};
+use crate::commands::context::CommandContext;
+use crate::commands::search::call::{Call, Failure};
+use crate::state::Cursor;
 
 pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
     let count = match call.args.iter().skip(4).collect::<Vec<_>>()[..] {

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::acl::PrefixAccess;
+use kvorum_command::{IndexError, SearchCommand, WireError, check_index_path};
+use kvorum_control::replication::{Catalog, IndexChangeError};
+use kvorum_protocol::OwnedArgs;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
+use kvorum_search::{Definition, IndexStats, KeyType, Part, SearchError};
+use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
 
-use crate::acl::PrefixAccess;
-use crate::cluster::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
-use crate::command::{self, IndexError, SearchCommand, WireError, check_index_path};
-use crate::protocol::OwnedArgs;
-use crate::replication::{Catalog, IndexChangeError};
-use crate::search::{Definition, IndexStats, KeyType, Part, SearchError};
-use crate::server::client::Session;
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::search::call::{Call, Failure, Named, decode};
-use crate::server::per_group::{IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
-use crate::server::state::Shared;
-use crate::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
+use crate::client::Session;
+use crate::commands::context::CommandContext;
+use crate::commands::search::call::{Call, Failure, Named, decode};
+use crate::per_group::{IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
+use crate::state::Shared;
 
 /// How long a change waits behind other clients' changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ async fn delete_keys(
 }
 
 async fn unlink(keys: &[&[u8]], shared: &Arc<Shared>, session: &mut Session) -> Result<(), WireError> {
-    let row = command::table::lookup(b"unlink").expect("the table has this command");
+    let row = kvorum_command::table::lookup(b"unlink").expect("the table has this command");
     let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
     let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
     let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&Merge::Sum.part(&args, &slots));
@@ -196,7 +196,7 @@ pub(crate) async fn drop_all_indexes(shared: &Shared) -> Result<(), WireError> {
 }
 
 /// Makes a change on behalf of a followed Redis. False if it has to be tried again.
-pub(crate) async fn replay_index_edit(edit: IndexEdit, shared: &Shared) -> Result<bool, String> {
+pub async fn replay_index_edit(edit: IndexEdit, shared: &Shared) -> Result<bool, String> {
     match change(edit, shared).await {
         Ok(()) => Ok(true),
         Err(

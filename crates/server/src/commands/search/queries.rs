@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::{SearchCommand, WireError};
+use kvorum_control::replication::Catalog;
+use kvorum_group::Purse;
+use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Request, SearchError};
 
-use crate::clock::Boottime;
-use crate::collections::CollectTree;
-use crate::command::{SearchCommand, WireError};
-use crate::group::Purse;
-use crate::protocol::{REPLY_BYTES_MAX, Reply};
-use crate::replication::Catalog;
-use crate::search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Request, SearchError};
-use crate::server::client::{Session, compute_reply, offload_if_long};
-use crate::server::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
-use crate::server::per_group::{QueryKind, borrowed, query_time_max};
-use crate::server::state::{Cursor, Shared};
+use crate::client::{Session, compute_reply, offload_if_long};
+use crate::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
+use crate::per_group::{QueryKind, borrowed, query_time_max};
+use crate::state::{Cursor, Shared};
 
 /// The limit on the words of a query, or of all queries of a transaction. They are sent to every group.
 const QUERY_BYTES_MAX: usize = 32 << 20;

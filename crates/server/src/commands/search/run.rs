@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::command::{self, IndexError, NodeCommand, Row, Run, SearchCommand, WireError};
-use crate::protocol::{Args, Reply};
-use crate::replication::Catalog;
-use crate::server::client::{Queued, Session, append_long};
-use crate::server::commands::context::CommandContext;
-use crate::server::commands::search::call::{Call, Failure};
-use crate::server::commands::search::{cursors, definitions, queries};
-use crate::server::state::Shared;
+use kvorum_command::{IndexError, NodeCommand, Row, Run, SearchCommand, WireError};
+use kvorum_control::replication::Catalog;
+use kvorum_protocol::{Args, Reply};
+
+use crate::client::{Queued, Session, append_long};
+use crate::commands::context::CommandContext;
+use crate::commands::search::call::{Call, Failure};
+use crate::commands::search::{cursors, definitions, queries};
+use crate::state::Shared;
 
 /// How often a command is tried while its index keeps changing.
 const ATTEMPT_COUNT_MAX: usize = 8;
@@ -17,7 +18,7 @@ const ATTEMPT_COUNT_MAX: usize = 8;
 const TRANSACTION_SEARCH_COUNT_MAX: usize = 1024;
 
 pub(crate) async fn run(command: SearchCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let row = command::table::resolve(args).expect("the request was resolved before");
+    let row = kvorum_command::table::resolve(args).expect("the request was resolved before");
     let (call, mut attempts) = (Call { command, row, args: *args }, Attempts::begin(context.shared).await);
     while let Err(failure) = answer(call, &attempts.catalog, context).await {
         if !attempts.goes_on(&failure, context.shared).await {

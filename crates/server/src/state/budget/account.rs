@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
+use kvorum_command::WireError;
+use kvorum_config::{ConfigTable, EvictionPolicy};
+use kvorum_protocol::Replies;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::ledger::{CONNECTION_BYTES, CountedConnection, Grant, Ledger};
 use parking_lot::Mutex;
 
-use crate::collections::CollectTree;
-use crate::command::WireError;
-use crate::config::{ConfigTable, EvictionPolicy};
-use crate::ledger::{CONNECTION_BYTES, CountedConnection, Grant, Ledger};
-use crate::protocol::Replies;
-use crate::server::state::budget::room::{Room, Use};
+use crate::state::budget::room::{Room, Use};
 
 /// A smaller reply needs no room in the budget before it is built.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::ledger::{Balance, Grant};
 use tokio::time::Instant;
 
-use crate::clock::until_tick;
-use crate::ledger::{Balance, Grant};
-use crate::server::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
-use crate::server::state::clients::{Client, Signal};
-use crate::server::state::shared::Shared;
+use crate::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
+use crate::state::clients::{Client, Signal};
+use crate::state::shared::Shared;
 
 /// The time between reviews while less than half of the budget is in use.
 const CALM_INTERVAL: Duration = Duration::from_millis(100);

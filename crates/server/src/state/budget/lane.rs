@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kvorum_runtime::ledger::POLL_INTERVAL;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::ledger::POLL_INTERVAL;
-use crate::server::state::budget::room::Room;
+use crate::state::budget::room::Room;
 
 /// Enough to keep the entries of several groups in flight. More would only pile up.
 pub(super) const WINDOW_BYTES_MAX: usize = 24 << 20;

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-use crate::protocol::ReplyMeter;
-use crate::raft;
-use crate::server::state::budget::account::{Buffer, CROWDED_INTERVAL};
-use crate::server::state::budget::room::PATIENCE;
-use crate::server::state::clients::Client;
+use kvorum_protocol::ReplyMeter;
+
+use crate::state::budget::account::{Buffer, CROWDED_INTERVAL};
+use crate::state::budget::room::PATIENCE;
+use crate::state::clients::Client;
 
 /// A reply is large above the budget divided by this.
 const LARGE_PART: usize = 8;
@@ -58,7 +58,7 @@ impl ReplyMeter for Meter {
         let total = account.bytes_in(Buffer::Building) + bytes;
         while total > account.budget().bytes_max() / LARGE_PART && !self.may_grow(total, waited) && waited < WAIT_MAX {
             account.budget().is_contended.store(true, Relaxed);
-            raft::rest(CROWDED_INTERVAL);
+            kvorum_raft::rest(CROWDED_INTERVAL);
             self.rest_count.fetch_add(1, Relaxed);
             waited += CROWDED_INTERVAL;
         }
@@ -73,7 +73,7 @@ impl ReplyMeter for Meter {
             }
             room.ledger.note_awaited();
             room.is_awaited.store(true, Relaxed);
-            raft::rest(CROWDED_INTERVAL);
+            kvorum_raft::rest(CROWDED_INTERVAL);
             waited += CROWDED_INTERVAL;
         }
         account.add(Buffer::Building, bytes);

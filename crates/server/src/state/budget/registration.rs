@@ -3,10 +3,11 @@
 //! § These take many times their request, and outlast it. So each asks the ledger first. Once registered it is
 //! overhead, like its connection: a cache evicts for it, and a full store refuses more.
 
-use crate::command::WireError;
-use crate::ledger::{CONNECTION_BYTES, Grant};
-use crate::server::state::budget::account::{ADMITTED_BYTES_MIN, Budget};
-use crate::server::state::budget::room::Use;
+use kvorum_command::WireError;
+use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
+
+use crate::state::budget::account::{ADMITTED_BYTES_MIN, Budget};
+use crate::state::budget::room::Use;
 
 /// What one request adds to its client's names.
 #[derive(Debug, Clone, Copy, Default)]

@@ -9,10 +9,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::ledger::Grant;
-use crate::server::state::budget::account::Account;
-use crate::server::state::budget::lane::{Ending, Lane, window_bytes};
-use crate::server::state::budget::room::Use;
+use kvorum_runtime::ledger::Grant;
+
+use crate::state::budget::account::Account;
+use crate::state::budget::lane::{Ending, Lane, window_bytes};
+use crate::state::budget::room::Use;
 
 /// Smaller requests do not count towards `maxmemory-clients`.
 pub const LARGE_BYTES_MIN: usize = 128 << 10;
@@ -160,7 +161,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::server::state::budget::lane::{STALL_MAX, WINDOW_BYTES_MAX};
+    use crate::state::budget::lane::{STALL_MAX, WINDOW_BYTES_MAX};
 
     async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestGrant<'a> {
         let mut grant = RequestGrant::new(requests, account);

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_raft::{Channel, ChannelLoad};
 
-use crate::raft::{Channel, ChannelLoad};
-use crate::server::state::budget::account::Budget;
+use crate::state::budget::account::Budget;
 
 /// All queues together may take this part of the clients' share, and each may take `ASSURED_BYTES` in any case.
 const QUEUED_PART: usize = 4;
@@ -27,7 +27,7 @@ struct Queued {
 
 impl Budget {
     /// An origin that is gone needs no response.
-    pub(crate) fn respond(&self, channel: &Channel, mut message: Bytes) {
+    pub fn respond(&self, channel: &Channel, mut message: Bytes) {
         if message.len() >= ChannelLoad::COUNTED_BYTES_MIN {
             let (load, node_bytes) = (channel.load().clone(), self.response_bytes.clone());
             load.response_bytes.fetch_add(message.len(), Relaxed);

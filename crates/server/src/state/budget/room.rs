@@ -8,10 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use kvorum_group::ReplyRoom;
+use kvorum_runtime::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use tokio::time::Instant;
-
-use crate::group::ReplyRoom;
-use crate::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 
 /// The least share, and the margin, as a part of the working room.
 const LEAST_PART: u64 = 8;

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::acl::DEFAULT_USER;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Client, ClientMemory, ClientSwitches, NOT_BLOCKED, Signal, now_ms};
-use crate::acl::DEFAULT_USER;
-use crate::server::state::budget::{Account, Budget};
-use crate::server::state::client_ids::ClientIds;
-use crate::server::state::mailbox::Mailbox;
-use crate::server::state::watched_keys::WatchedKeys;
+use crate::state::budget::{Account, Budget};
+use crate::state::client_ids::ClientIds;
+use crate::state::mailbox::Mailbox;
+use crate::state::watched_keys::WatchedKeys;
 
 /// A client that was silent for this long gives its buffers back.
 const TRIM_AFTER_MS: u64 = 2_000;
@@ -69,7 +69,7 @@ impl ClientFilter {
 }
 
 impl Clients {
-    pub(in crate::server::state) fn new(ids: ClientIds, budget: Budget) -> Self {
+    pub(in crate::state) fn new(ids: ClientIds, budget: Budget) -> Self {
         Self { ids: Mutex::new(ids), budget: Arc::new(budget), ..Self::default() }
     }
 
@@ -103,7 +103,7 @@ impl Clients {
         self.stand_ins.lock().remove(&Arc::as_ptr(client).addr());
     }
 
-    pub(in crate::server::state) fn with_stand_ins(&self) -> Vec<Arc<Client>> {
+    pub(in crate::state) fn with_stand_ins(&self) -> Vec<Arc<Client>> {
         let mut clients: Vec<_> = self.connected.lock().values().cloned().collect();
         clients.extend(self.stand_ins.lock().values().cloned());
         clients
@@ -213,7 +213,7 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::state::clients::Unblocked;
+    use crate::state::clients::Unblocked;
 
     fn addr(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvorum_command::{ChannelKind, SubscriptionKind, glob_matches};
+use kvorum_runtime::ledger::{Ledger, signed};
+use kvorum_runtime::task;
 use tokio::time::Instant;
 
-use crate::command::{ChannelKind, SubscriptionKind, glob_matches};
-use crate::ledger::{Ledger, signed};
-use crate::server::state::subscriptions::{MATCH_STEPS_MAX, Name};
-use crate::task;
+use crate::state::subscriptions::{MATCH_STEPS_MAX, Name};
 
 /// More names than this are freed on another thread.
 const FREED_IN_PLACE_NAMES_MAX: usize = 10_000;

@@ -6,22 +6,22 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_command::SubscriptionKind;
+use kvorum_control::replication::Replication;
+use kvorum_group::Observation;
+use kvorum_keyspace::Change;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::metrics::PubsubMetrics;
+use kvorum_topology::NodeId;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
-use crate::command::SubscriptionKind;
-use crate::group::Observation;
-use crate::keyspace::Change;
-use crate::metrics::PubsubMetrics;
-use crate::replication::Replication;
-use crate::server::state::clients::{Client, ClientFilter};
-use crate::server::state::feeds::counts::Counts;
-use crate::server::state::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
-use crate::server::state::shared::Shared;
-use crate::server::state::tracker::{author_of, invalidation};
+use crate::state::clients::{Client, ClientFilter};
+use crate::state::feeds::counts::Counts;
+use crate::state::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
+use crate::state::shared::Shared;
+use crate::state::tracker::{author_of, invalidation};
 
 /// A feed without an update for so long is dropped although its link is up: its origin is in cluster mode now.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);

@@ -6,10 +6,9 @@
 //! The items are [`FeedItem`]s in postcard's encoding, one after the other.
 
 use bytes::Buf;
+use kvorum_control::replication::Replication;
+use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::{Deserialize, Serialize, Serializer};
-
-use crate::cluster::{FIRST_LEVEL, NodeId};
-use crate::replication::Replication;
 
 /// A record takes no further counts or observations once they have this many bytes.
 pub const RECORD_BYTES: usize = 256 << 10;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::cluster::NodeId;
-use crate::collections::SortedMap;
-use crate::server::state::clients::Client;
-use crate::server::state::feeds::listeners::FeedMark;
-use crate::server::state::feeds::records::FeedItem;
-use crate::server::state::shared::Shared;
+use crate::state::clients::Client;
+use crate::state::feeds::listeners::FeedMark;
+use crate::state::feeds::records::FeedItem;
+use crate::state::shared::Shared;
 
 /// Redirected invalidations that may wait for one peer. Beyond this, the targets there drop all keys.
 const REDIRECTED_BYTES_MAX: usize = 16 << 20;

@@ -7,8 +7,9 @@
 //! name!=                         the label is present
 //! ```
 
-use crate::command::errors::{LabelError, WireError};
-use crate::keyspace::Signature;
+use kvorum_keyspace::Signature;
+
+use crate::errors::{LabelError, WireError};
 
 /// The limits on one filter: its expressions, and the values in all of them.
 const EXPRESSION_COUNT_MAX: usize = 128;

@@ -4,14 +4,14 @@
 //! its buckets were owned and outside a transaction while they were read. The caller asks again for the other slots.
 
 use bytes::Bytes;
+use kvorum_keyspace::types::time_series::{Aggregator, Sample, TimeSeries};
+use kvorum_keyspace::{Bucket, Entry, Keyspace, Lookup, ReadBuckets, Time};
+use kvorum_protocol::slot::{Slot, SlotSet};
 use serde::{Deserialize, Serialize};
 
 use super::groups::FoundGroups;
 use super::request::{LabelQuery, Wanted};
-use crate::command::errors::{LabelError, WireError};
-use crate::keyspace::types::time_series::{Aggregator, Sample, TimeSeries};
-use crate::keyspace::{Bucket, Entry, Keyspace, Lookup, ReadBuckets, Time};
-use crate::slot::{Slot, SlotSet};
+use crate::errors::{LabelError, WireError};
 
 /// The limit on the memory of one group's part.
 const PART_BYTES_MAX: usize = 256 << 20;
@@ -21,7 +21,7 @@ const LABEL_BYTES: usize = 64;
 
 /// A series as it goes into the reply. Leaders send it to the client's node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FoundSeries {
+pub struct FoundSeries {
     pub key: Bytes,
     /// With GROUPBY, only the label that names the group.
     pub(super) labels: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -31,7 +31,7 @@ pub(crate) struct FoundSeries {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LabelPart {
+pub struct LabelPart {
     /// The slots that are covered.
     pub slots: SlotSet,
     pub series: Vec<FoundSeries>,
@@ -56,7 +56,7 @@ struct Matched {
 struct Due;
 
 /// What a query reads, and its bounds.
-pub(crate) struct LabelScope<'a> {
+pub struct LabelScope<'a> {
     pub keyspace: &'a Keyspace,
     pub database: u8,
     pub time: Time,

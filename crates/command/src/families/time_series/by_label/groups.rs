@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvorum_keyspace::types::time_series::{Aggregator, Direction, Tally};
+use kvorum_runtime::exact_sum::ExactSum;
 use serde::{Deserialize, Serialize};
 
-use crate::command::families::time_series::query::{RangeQuery, Rows};
-use crate::exact_sum::ExactSum;
-use crate::keyspace::types::time_series::{Aggregator, Direction, Tally};
+use crate::families::time_series::query::{RangeQuery, Rows};
 
 /// A reduction takes more memory than fewer samples do.
 const REDUCED_COUNT_MIN: usize = 12;
@@ -24,7 +24,7 @@ const KEY_BYTES: usize = 2 * size_of::<Bytes>();
 
 /// The groups by the value of their label.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FoundGroups(pub(super) BTreeMap<Vec<u8>, FoundGroup>);
+pub struct FoundGroups(pub(super) BTreeMap<Vec<u8>, FoundGroup>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct FoundGroup {
@@ -182,11 +182,12 @@ fn time_of(sample: &(u64, f64)) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_keyspace::Dice;
+    use kvorum_keyspace::types::time_series::Sample;
+    use kvorum_protocol::OwnedArgs;
+
     use super::*;
-    use crate::command::parse::Argv;
-    use crate::keyspace::Dice;
-    use crate::keyspace::types::time_series::Sample;
-    use crate::protocol::OwnedArgs;
+    use crate::parse::Argv;
 
     #[test]
     fn a_group_has_the_same_samples_however_its_series_are_divided_and_takes_little_memory() {

@@ -7,14 +7,15 @@
 //! with GROUPBY    [label=value, labels, samples]  label=value => [labels, {reducers: [..]}, {sources: [..]}, samples]
 //! ```
 
+use kvorum_keyspace::types::time_series::Sample;
+use kvorum_protocol::{Protocol, REPLY_BYTES_MAX, Reply};
+
 use super::find::FoundSeries;
 use super::groups::{FoundGroup, FoundGroups};
 use super::request::{Grouping, LabelQuery, Shown, Wanted};
-use crate::command::errors::WireError;
-use crate::command::families::time_series::query::{RangeQuery, Rows};
-use crate::command::families::time_series::replies::{begin_entries, reply_sample};
-use crate::keyspace::types::time_series::Sample;
-use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
+use crate::errors::WireError;
+use crate::families::time_series::query::{RangeQuery, Rows};
+use crate::families::time_series::replies::{begin_entries, reply_sample};
 
 impl LabelQuery {
     /// After an error, the reply is incomplete.

@@ -20,9 +20,9 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use find::{FoundSeries, LabelPart, LabelScope};
+pub use find::{FoundSeries, LabelPart, LabelScope};
 #[cfg(fuzzing)]
-pub(crate) use fuzzing::check_label_filter;
-pub(crate) use groups::FoundGroups;
-pub(crate) use request::LabelQuery;
+pub use fuzzing::check_label_filter;
+pub use groups::FoundGroups;
+pub use request::LabelQuery;
 pub(super) use request::commands;

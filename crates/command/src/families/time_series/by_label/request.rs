@@ -1,11 +1,12 @@
 //! The lines of the queries by label, and their options. The client's node and each leader parse the same words.
 
+use kvorum_keyspace::types::time_series::{Aggregator, Direction};
+
 use super::filter::Filter;
-use crate::command::errors::{LabelError, WireError};
-use crate::command::families::time_series::query::RangeQuery;
-use crate::command::parse::{Argv, Keyword};
-use crate::command::spec::{LabelCommand, commands};
-use crate::keyspace::types::time_series::{Aggregator, Direction};
+use crate::errors::{LabelError, WireError};
+use crate::families::time_series::query::RangeQuery;
+use crate::parse::{Argv, Keyword};
+use crate::spec::{LabelCommand, commands};
 
 commands! { [TimeSeries]
     "ts.queryindex" -2 [Readonly Noscript] node(Labels(LabelCommand::QueryIndex));
@@ -32,7 +33,7 @@ const AFTER_SELECTED: &[&[u8]] = &[
     b"withlabels",
 ];
 
-pub(crate) struct LabelQuery {
+pub struct LabelQuery {
     pub(super) filter: Filter,
     pub(super) shown: Shown,
     pub(super) wanted: Wanted,

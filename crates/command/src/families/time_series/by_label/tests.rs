@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{LabelPart, LabelQuery, LabelScope};
-use crate::clock::Timestamp;
-use crate::collections::SortedMap;
-use crate::command::errors::WireError;
-use crate::command::parse::Argv;
-use crate::command::spec::LabelCommand;
-use crate::keyspace::types::time_series::{Settings, TimeSeries};
-use crate::keyspace::{
+use kvorum_keyspace::types::time_series::{Settings, TimeSeries};
+use kvorum_keyspace::{
     AnyValue, Bucket, Collection, Dice, HashSecret, Keyspace, Position, SlotState, Time, Value, ValueType,
 };
-use crate::protocol::OwnedArgs;
-use crate::slot::{KeySlot, SlotSet};
+use kvorum_protocol::OwnedArgs;
+use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::collections::SortedMap;
+
+use super::{LabelPart, LabelQuery, LabelScope};
+use crate::errors::WireError;
+use crate::parse::Argv;
+use crate::spec::LabelCommand;
 
 const NOW: Timestamp = Timestamp(1000);
 const NAMES: [&str; 3] = ["a", "b", "c"];

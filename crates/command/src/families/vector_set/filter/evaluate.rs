@@ -1,12 +1,12 @@
 //! Runs a compiled filter on the attributes of one element. Hot path.
 
+use kvorum_keyspace::types::vector_set::VectorSet;
 use smallvec::SmallVec;
 
 use super::attributes;
 use super::parse::{Operator, Step, compile};
 use super::value::Value;
-use crate::command::errors::VectorSetError;
-use crate::keyspace::types::vector_set::VectorSet;
+use crate::errors::VectorSetError;
 
 /// Reading a byte of attributes or of the expression takes about as long as copying this many.
 const WORK_PER_BYTE: usize = 4;

@@ -4,7 +4,7 @@ use super::evaluate::Filter;
 
 /// The first line is refused, or is a filter that gives an answer for the attributes in the other lines. Its negation
 /// never holds together with it.
-pub(crate) fn check_vector_filter(input: &[u8]) {
+pub fn check_vector_filter(input: &[u8]) {
     let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
     let Ok(filter) = Filter::parse(text) else { return };
     let (matches, negated) = (filter.matches(attributes), [b"!(", text, b")"].concat());

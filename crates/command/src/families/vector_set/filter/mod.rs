@@ -10,4 +10,4 @@ mod value;
 
 pub use evaluate::Filter;
 #[cfg(any(test, fuzzing))]
-pub(crate) use fuzzing::check_vector_filter;
+pub use fuzzing::check_vector_filter;

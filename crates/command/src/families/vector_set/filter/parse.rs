@@ -5,7 +5,7 @@
 //! `false`, lists of numbers and strings, and `.field`.
 
 use super::value::{Value, take_byte, take_quoted, take_while};
-use crate::command::errors::VectorSetError;
+use crate::errors::VectorSetError;
 
 const TEXT_BYTES_MAX: u32 = 1 << 20;
 /// A list counts as one token.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::command::parse::parse_lax_double;
+use crate::parse::parse_lax_double;
 
 /// A longer string is not taken for a number.
 const NUMBER_BYTES_MAX: usize = 255;

@@ -1,14 +1,14 @@
-//! The allocator of this crate's tests, which counts each thread's bytes.
+//! The allocator of the unit tests, which counts each thread's bytes.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-struct Counting;
+pub struct CountingAllocator;
 
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     /// What the thread has allocated less what it has freed, and the most that this has been.
@@ -33,6 +33,7 @@ impl Measurement {
         (BYTES.get().1 - self.start_bytes).unsigned_abs()
     }
 
+    #[cfg(test)]
     pub fn kept_bytes(&self) -> u64 {
         (BYTES.get().0 - self.start_bytes).max(0).unsigned_abs()
     }
@@ -45,6 +46,10 @@ impl Drop for Measurement {
     }
 }
 
+pub fn is_installed() -> bool {
+    IS_INSTALLED.load(Relaxed)
+}
+
 fn count(added_bytes: usize, freed_bytes: usize) {
     BYTES.with(|cell| {
         let (bytes, peak_bytes) = cell.get();
@@ -54,7 +59,7 @@ fn count(added_bytes: usize, freed_bytes: usize) {
 }
 
 // SAFETY: every call goes to the system's allocator unchanged, and counting neither allocates nor panics.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
         // SAFETY: the caller's guarantees are passed on.
@@ -75,6 +80,8 @@ unsafe impl GlobalAlloc for Counting {
 
     /// A buffer that doubles is resident twice while it is copied, which is its new size.
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // Every test program grows a buffer before its first test, and the other calls are more frequent.
+        IS_INSTALLED.store(true, Relaxed);
         count(new_size, layout.size());
         // SAFETY: as above.
         unsafe { System.realloc(pointer, layout, new_size) }

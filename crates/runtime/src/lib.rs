@@ -1,0 +1,31 @@
+//! What every layer may use: time, random numbers, tasks, metrics and the memory ledger.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `clock`, `random` | time and random numbers, which a simulation can replace |
+//! | `collections`, `exact_sum` | maps that cost little to compile; sums that do not depend on their order |
+//! | `hash_secret` | the seeds of a cluster's hash tables |
+//! | `planted` | bugs that the simulation switches on to prove that it finds them |
+//! | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
+//! | `metrics` | the names and handles of all metrics |
+//! | `workers`, `task` | worker threads; starting tasks, and measuring how long each keeps its worker |
+//! | `ledger` | the node's memory limit, and the grants that are taken from it |
+//!
+//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
+
+#[cfg(all(test, not(debug_assertions)))]
+compile_error!(
+    "the tests need the hooks of a build with debug assertions: use `--profile checked` for optimised tests"
+);
+
+pub mod clock;
+pub mod collections;
+pub mod exact_sum;
+pub mod hash_secret;
+pub mod ledger;
+pub mod metrics;
+pub mod planted;
+pub mod platform;
+pub mod random;
+pub mod task;
+pub mod workers;
