@@ -1,5 +1,5 @@
 //! The source's own rules, checked on its text: sizes, words, dependencies and metrics here; layers and
-//! facades in `tidy/layers.rs`.
+//! facades in `tidy/layers.rs`; the tiers of tests in `tidy/tiers.rs`.
 //!
 //! It reads lines as rustfmt writes them, not Rust: enough to catch drift, cheap enough to run each time.
 
@@ -11,14 +11,14 @@ mod imports;
 mod layers;
 #[path = "tidy/levels.rs"]
 mod levels;
-#[path = "tidy/manual.rs"]
-mod manual;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/tiers.rs"]
+mod tiers;
 
 use std::fs;
 
-use source::{Source, assert_none, identifiers_after, root, sources};
+use source::{Source, assert_none, identifiers_after, manifests, root, sources};
 
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
@@ -45,7 +45,6 @@ const BANNED_NAME_STARTS: &[&str] = &["process_", "handle_"];
 const BANNED_TEXT: &[(&str, &str)] = &[
     (concat!("unbounded_", "channel"), "every queue has a limit"),
     (concat!("mpsc::", "channel()"), "every queue has a limit"),
-    (concat!("#[ig", "nore"), "a test that does not run is not a test"),
     (concat!("#[should_", "panic"), "assert on the error instead"),
     (concat!("todo", "!("), "finish it or leave it out"),
     (concat!("FIX", "ME"), "fix it"),
@@ -112,7 +111,7 @@ fn comments_are_no_wider_than_code() {
             }
         }
     }
-    assert_none("Comments in src/ fit in 120 columns.", &offences);
+    assert_none("Comments in the product fit in 120 columns.", &offences);
 }
 
 fn is_wide_comment(line: &str) -> bool {
@@ -182,7 +181,7 @@ fn every_dependency_says_why_it_is_there() {
     let (mut in_dependencies, mut explained) = (false, false);
     for line in manifest.lines() {
         if line.starts_with('[') {
-            in_dependencies = line.ends_with("dependencies]");
+            in_dependencies = line == "[workspace.dependencies]";
             explained = false;
         } else if line.starts_with('#') {
             explained = true;
@@ -192,24 +191,32 @@ fn every_dependency_says_why_it_is_there() {
             explained = false;
         }
     }
-    assert_none("Each dependency has a sentence in Cargo.toml on why it is there.", &offences);
+    // A crate that named a version itself would escape the check above.
+    for path in manifests() {
+        let text = fs::read_to_string(&path).unwrap();
+        let tables = text.split("\n[").filter(|table| !table.starts_with("workspace"));
+        let lines = tables.filter_map(|table| table.split_once("dependencies]\n")).flat_map(|(_, rest)| rest.lines());
+        let own = lines.filter(|line| line.contains(" = ") && !line.contains("workspace = true"));
+        offences.extend(own.map(|line| format!("{}: {line}", path.display())));
+    }
+    assert_none("Each dependency has a sentence in the workspace's Cargo.toml on why it is there.", &offences);
 }
 
 #[test]
 fn every_metric_is_counted_somewhere() {
     let all = sources();
-    let outside = |source: &&Source| source.is_library() && source.module() != "metrics";
+    let outside = |source: &&Source| source.is_library() && !source.is_in("runtime/metrics");
     // Without blanks, as a call may stand on its own line.
     let code: String =
         all.iter().filter(outside).flat_map(Source::code).flat_map(|(_, line)| line.split_whitespace()).collect();
     let calls = ["set", "record", "increment", "decrement", "absolute"];
     let is_called = |handle: &str| calls.iter().any(|call| code.contains(&format!(".{handle}.{call}(")));
-    let handles = fs::read_to_string(root().join("src/metrics/handles.rs")).unwrap();
+    let handles = fs::read_to_string(root().join("crates/runtime/src/metrics/handles.rs")).unwrap();
     let fields = handles.lines().filter_map(|line| line.trim().strip_prefix("pub ")?.split_once(": "));
     let handles = fields.filter(|(_, kind)| ["Gauge,", "Counter,", "Histogram,"].contains(kind));
     let mut idle: Vec<String> = handles.map(|(name, _)| name.to_string()).filter(|name| !is_called(name)).collect();
     // Those without a handle there are made where they are counted.
-    let names = fs::read_to_string(root().join("src/metrics/names.rs")).unwrap();
+    let names = fs::read_to_string(root().join("crates/runtime/src/metrics/names.rs")).unwrap();
     let own = names.lines().filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"'));
     idle.extend(own.map(|(name, _)| name.to_string()).filter(|name| !code.contains(&format!("!(\"{name}\""))));
     assert_none("A metric that is described is counted: nobody can tell one that is always 0 from good news.", &idle);
@@ -217,9 +224,9 @@ fn every_metric_is_counted_somewhere() {
 
 #[test]
 fn every_metric_is_described_in_one_place() {
-    let described = fs::read_to_string(root().join("src/metrics/names.rs")).unwrap();
+    let described = fs::read_to_string(root().join("crates/runtime/src/metrics/names.rs")).unwrap();
     let mut offences = Vec::new();
-    for source in sources().iter().filter(|source| source.is_library() && source.module() != "metrics") {
+    for source in sources().iter().filter(|source| source.is_library() && !source.is_in("runtime/metrics")) {
         for (number, line) in source.code() {
             for (rest, after) in identifiers_after(line, "\"kvorum_").filter(|(_, after)| after.starts_with('"')) {
                 let is_macro = ["counter!(", "gauge!(", "histogram!("].iter().any(|name| line.contains(name));
@@ -229,7 +236,7 @@ fn every_metric_is_described_in_one_place() {
             }
         }
     }
-    assert_none("Every metric's name and description is in src/metrics/names.rs.", &offences);
+    assert_none("Every metric's name and description is in crates/runtime/src/metrics/names.rs.", &offences);
 }
 
 #[test]

@@ -1,26 +1,23 @@
-//! Finds the library paths that a file names, in `use` lists and in code, and makes them absolute.
+//! Finds the paths into its own crate that a file names, in `use` lists and in code, and makes them absolute.
 
 use super::source::Source;
 
 /// The attributes of a module that is not part of the product.
-const TEST_ONLY: [&str; 2] = ["#[cfg(test)]", "#[cfg(fuzzing)]"];
+const TEST_ONLY: [&str; 3] = ["#[cfg(test)]", "#[cfg(fuzzing)]", "#[cfg(debug_assertions)]"];
 
 pub struct Import {
     /// Where the path, or the `use` list that contains it, starts.
     pub line: usize,
-    /// From the library's root, never empty: `["raft", "log", "Disk"]`.
+    /// Begins with the crate: `["raft", "log", "Disk"]`.
     pub path: Vec<String>,
-    /// Written as `kvorum::`, by another crate such as the binary.
-    pub is_external: bool,
     /// Inside an inline test module.
     pub is_in_tests: bool,
 }
 
-/// Every path that starts with `kvorum::` and, in the library's own files, with `crate::` or `super::`.
+/// Every path that starts with `crate::` or `super::`. The compiler checks the paths into other crates.
 pub fn imports(source: &Source) -> Vec<Import> {
     let lines: Vec<(usize, &str)> = source.code().collect();
-    let file = source.path.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod");
-    let mut module: Vec<String> = file.split('/').map(str::to_string).collect();
+    let mut module: Vec<String> = source.module().into_iter().map(str::to_string).collect();
     // For each open inline module: the line that closes it, and whether it is for tests only.
     let mut open: Vec<(String, bool)> = Vec::new();
     let mut found = Vec::new();
@@ -32,8 +29,7 @@ pub fn imports(source: &Source) -> Vec<Import> {
         } else if open.pop_if(|(close, _)| close == line).is_some() {
             module.pop();
         }
-        let starts: &[&str] = if source.is_library() { &["kvorum::", "crate::", "super::"] } else { &["kvorum::"] };
-        for (at, start) in starts.iter().flat_map(|start| line.match_indices(start)) {
+        for (at, _) in ["crate::", "super::"].iter().flat_map(|start| line.match_indices(start)) {
             let is_in_string = line[..at].matches('"').count() % 2 == 1;
             let is_visibility = line[..at].ends_with("pub(in ");
             if is_in_string || is_visibility || line[..at].ends_with(|letter| is_name(letter) || letter == ':') {
@@ -46,9 +42,7 @@ pub fn imports(source: &Source) -> Vec<Import> {
             }
             for written in expand(&text) {
                 let (path, is_in_tests) = (resolve(&module, written), open.iter().any(|(_, is_test)| *is_test));
-                if !path.is_empty() {
-                    found.push(Import { line: *number, path, is_external: start == "kvorum::", is_in_tests });
-                }
+                found.push(Import { line: *number, path, is_in_tests });
             }
         }
     }
@@ -58,7 +52,7 @@ pub fn imports(source: &Source) -> Vec<Import> {
 /// The files and folders that `source` declares as modules for tests or fuzzing only, as prefixes of `Source::path`.
 pub fn test_only_paths(source: &Source) -> Vec<String> {
     let (folder, _) = source.path.rsplit_once('/').unwrap_or_default();
-    let own = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
+    let own = source.path.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib");
     let mut lines = source.code().map(|(_, line)| line.trim());
     let mut paths = Vec::new();
     while lines.any(|line| TEST_ONLY.contains(&line)) {
@@ -109,7 +103,7 @@ fn resolve(module: &[String], written: Vec<&str>) -> Vec<String> {
     let mut path = module.to_vec();
     for (index, segment) in written.into_iter().enumerate() {
         match segment {
-            "crate" | "kvorum" if index == 0 => path.clear(),
+            "crate" if index == 0 => path.truncate(1),
             "super" => drop(path.pop()),
             "self" => (),
             name => path.push(name.to_string()),
@@ -122,7 +116,7 @@ fn resolve(module: &[String], written: Vec<&str>) -> Vec<String> {
 fn imports_are_expanded_and_made_absolute() {
     let text = "use crate::a::{\n    self, B as C,\n    d::{E, F},\n};\nuse super::G;\n// crate::no\n\
                 mod inner {\n    use super::*;\n}\nlet h = super::super::h::<u8>(\"crate::no\");";
-    let source = Source { path: "src/x/y/z.rs".to_string(), text: text.to_string() };
+    let source = Source { path: "crates/x/src/y/z.rs".to_string(), text: text.to_string() };
     let found: Vec<String> = imports(&source).iter().map(|import| import.path.join("::")).collect();
-    assert_eq!(found, ["a", "a::B", "a::d::E", "a::d::F", "x::y::G", "x::y::z::*", "x::h"]);
+    assert_eq!(found, ["x::a", "x::a::B", "x::a::d::E", "x::a::d::F", "x::y::G", "x::y::z::*", "x::h"]);
 }

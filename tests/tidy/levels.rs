@@ -8,7 +8,8 @@ use super::source::{assert_none, identifiers_after, sources};
 const RELEASED: &str = concat!(
     include_str!("../fixtures/release-0.2/enums.txt"),
     include_str!("../fixtures/release-0.3/enums.txt"),
-    include_str!("../fixtures/release-0.4/enums.txt")
+    include_str!("../fixtures/release-0.4/enums.txt"),
+    include_str!("../fixtures/release-0.5/enums.txt")
 );
 
 /// The lines from the one that declares `keyword name` to the end of its block.

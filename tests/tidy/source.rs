@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The name of the crate in `src/`. The others go by their folders in `crates/`.
+pub const ROOT_CRATE: &str = "kvorum";
+
 pub struct Source {
     /// Relative to the repository, with forward slashes.
     pub path: String,
@@ -11,13 +14,23 @@ pub struct Source {
 
 impl Source {
     pub fn is_library(&self) -> bool {
-        self.path.starts_with("src/")
+        !self.module().is_empty()
     }
 
-    /// Top-level module: the folder or file directly under src.
-    pub fn module(&self) -> &str {
-        let inner = self.path.strip_prefix("src/").unwrap_or(&self.path);
-        inner.split('/').next().unwrap_or(inner).trim_end_matches(".rs")
+    /// The crate and the modules down to this file, as in `["raft", "log", "writer"]`. Empty outside a crate's `src/`.
+    pub fn module(&self) -> Vec<&str> {
+        let parts: Vec<&str> = self.path.trim_end_matches(".rs").split('/').collect();
+        let (name, inner) = match &parts[..] {
+            ["src", inner @ ..] => (ROOT_CRATE, inner),
+            ["crates", name, "src", inner @ ..] => (*name, inner),
+            _ => return Vec::new(),
+        };
+        [name].into_iter().chain(inner.iter().copied().filter(|part| !["lib", "mod"].contains(part))).collect()
+    }
+
+    /// Whether the file belongs to a crate or module such as `raft` or `raft/log`.
+    pub fn is_in(&self, module: &str) -> bool {
+        self.module().starts_with(&module.split('/').collect::<Vec<_>>())
     }
 
     /// Numbered lines without comments and without blank ones.
@@ -31,9 +44,21 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// The folder of a module, relative to the repository and with a slash at its end.
+pub fn folder_of(module: &[&str]) -> String {
+    let top = if module[0] == ROOT_CRATE { "src/".to_string() } else { format!("crates/{}/src/", module[0]) };
+    module[1..].iter().fold(top, |folder, name| format!("{folder}{name}/"))
+}
+
+/// The root's manifest and those in `crates/`.
+pub fn manifests() -> Vec<PathBuf> {
+    let crates = fs::read_dir(root().join("crates")).expect("it is a folder").flatten().map(|entry| entry.path());
+    crates.chain([root().to_path_buf()]).map(|folder| folder.join("Cargo.toml")).collect()
+}
+
 pub fn sources() -> Vec<Source> {
     let mut found = Vec::new();
-    for folder in ["src", "tests", "bench"] {
+    for folder in ["src", "crates", "tests", "bench"] {
         collect(&root().join(folder), &mut found);
     }
     assert!(found.len() > 10, "the source was not found");
