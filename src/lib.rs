@@ -7,8 +7,8 @@
 //! # What belongs where
 //!
 //! Each layer is a crate in `crates/`, and uses only crates above it in this table. `protocol`, `topology`, `keyspace`,
-//! `search`, `script` and `command` are pure: apart from `keyspace/spill` and two timers of `script`, they use no clock,
-//! task, socket or file.
+//! `search`, `script` and `command` are pure: apart from `keyspace/spill`, `command/acl/file.rs` and two timers of
+//! `script`, they use no clock, task, socket or file.
 //!
 //! | Crate | Holds |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Nanoseconds per operation of the hot paths, one line per case: `cargo bench --bench micro [-- NAME]` runs those whose name
-//! contains NAME. `KVORUM_BENCH_QUICK=1` measures a tenth as long, to see that all of it runs.
+//! Nanoseconds per operation of the hot paths, one line per case: `cargo run --release -p kvorum-micro [NAME]` runs
+//! those whose name contains NAME. `KVORUM_BENCH_QUICK=1` measures a tenth as long, to see that all of it runs.
 //!
 //! A plain loop, timed in rounds: the median, and the fastest round, which other work on the machine disturbed least. A case
 //! is one row of `CASES`. Cases that start with `redis-protocol` do the same work with that crate, for comparison.
@@ -78,7 +78,7 @@ const CASES: &[Case] = &[
 ];
 
 fn main() {
-    // Cargo passes `--bench`; what does not begin so selects cases.
+    // A word that is not a flag selects cases.
     let (flags, wanted): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
     let cases = CASES.iter().filter(|case| wanted.is_empty() || wanted.iter().any(|part| case.name.contains(part)));
     if flags.iter().any(|flag| flag == "--count") {

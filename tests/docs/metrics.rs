@@ -19,7 +19,7 @@ The label `group` is a Raft group with a replica on this node, and `peer` is ano
 
 /// The names in the source, so that a metric which this test's node never shows cannot be left out unnoticed.
 fn declared_names() -> BTreeSet<String> {
-    let source: String = files("src/metrics").into_iter().map(read).collect();
+    let source: String = files("crates/runtime/src/metrics").into_iter().map(read).collect();
     let is_name = |text: &&str| {
         let rest = text.strip_prefix("kvorum_").unwrap_or_default();
         !rest.is_empty() && rest.chars().all(|letter| letter.is_alphanumeric() || letter == '_')
@@ -62,7 +62,10 @@ fn the_page_of_metrics_is_current() {
         page += &format!("\n## {title}\n\n| Metric | Type | Meaning |\n|---|---|---|\n{rows}");
     }
     for line in node.ask_http("/metrics").lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
-        assert!(page.contains(&format!("`{}`", line.split(' ').next().unwrap())), "not in src/metrics: {line}");
+        assert!(
+            page.contains(&format!("`{}`", line.split(' ').next().unwrap())),
+            "not in crates/runtime/src/metrics: {line}"
+        );
     }
     assert_current("docs/reference/metrics.md", &page);
 }

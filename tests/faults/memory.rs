@@ -1,6 +1,6 @@
 //! The run of `every_key.rs` with `--storage memory`, through the faults that take the memory of one node at most.
 //!
-//! `KVORUM_MEMORY_SECONDS` makes it longer. `cluster/memory/memory_storage.rs` has the loss of a majority.
+//! `KVORUM_MEMORY_SECONDS` makes it longer. `topology/memory/memory_storage.rs` has the loss of a majority.
 
 use super::nodes::{Groups, Nodes};
 use super::run::{Run, from_environment, possible_kinds, seed};

@@ -35,7 +35,7 @@ pub enum DirectFault {
 /// What a disk writes as a whole, or not at all.
 const SECTOR_BYTES: usize = 512;
 
-/// Of the log's files. Beside them lies one that is never synced (`src/raft/log/durable_lsn.rs`).
+/// Of the log's files. Beside them lies one that is never synced (`crates/raft/src/log/durable_lsn.rs`).
 const SEGMENT_PREFIX: &str = "wal-";
 
 /// Bytes of `shim.c`'s `struct note`.

@@ -1,6 +1,6 @@
 //! The transcript format: what its files say, how replies are printed and compared.
 //!
-//! The runners are `src/command/transcripts.rs` (the command table in one process) and
+//! The runners are `crates/command/src/transcripts.rs` (the command table in one process) and
 //! `tests/cluster/clients/transcripts.rs` (a Kvorum node, or a Redis, over a socket); both include this file, so that
 //! they compare alike. A transcript is a text file. Its lines are:
 //!

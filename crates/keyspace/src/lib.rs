@@ -18,8 +18,8 @@
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
 //! | `scan`, `expiry`, `field_expiry`, `digest` | walks over all keys, and over due fields |
 //!
-//! Two folders build on all of this. [`rdb`] is Redis's format for values and for whole files. [`spill`] keeps the files
-//! that hold cold strings, and is the only part that is not pure.
+//! Two folders build on all of this. [`rdb`] is Redis's format for values and for whole files. [`spill`] keeps the
+//! files that hold cold strings, and is the only part that is not pure.
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 

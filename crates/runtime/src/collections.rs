@@ -2,7 +2,7 @@
 //!
 //! The standard B-tree takes about 10 KB of machine code for each pair of key and value types, and `collect` into it
 //! adds a sort of 9 KB for each iterator type. So small maps are [`SortedMap`]s, and B-trees are filled with
-//! [`CollectTree::collect_tree`]. `tests/code_size.rs` counts the copies.
+//! [`CollectTree::collect_tree`].
 
 use std::borrow::Borrow;
 use std::{fmt, iter, ops, slice, vec};

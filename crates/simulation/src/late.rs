@@ -1,6 +1,6 @@
 //! Decides, logs and proposes steps of moves a second time, as a leader that was away or a late message would.
 //!
-//! § No repeated step may take effect; `group/state_machine/slots.rs` and `cluster/moves.rs` say why. False steps are
+//! § No repeated step may take effect; `group/state_machine/slots.rs` and `topology/moves.rs` say why. False steps are
 //! never sent, such as an outcome that the move did not have, or a clean-up that a group has not done yet.
 
 use kvorum_group::{Attempt, MoveOp, Outcome};

@@ -1,4 +1,4 @@
-//! Whole nodes on the fallbacks that replace Linux's own features on macOS (`src/platform/linux.rs`).
+//! Whole nodes on the fallbacks that replace Linux's own features on macOS (`crates/runtime/src/platform/linux.rs`).
 
 use crate::harness::{Cluster, Node, skip};
 

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong. What a leader does with its own is in `src/clock.rs`; here, that one among three decides nothing.
+//! Wall clocks that are wrong. What a leader does with its own is in `crates/runtime/src/clock.rs`; here, that one among three decides nothing.
 
 use crate::harness::host::VIOLATION;
 use crate::harness::shim::Shim;

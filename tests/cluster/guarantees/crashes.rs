@@ -1,4 +1,4 @@
-//! Real nodes are killed before each step of a move, a join and a removal, and as a successor takes over, at which they are made to wait (`src/raft/failpoints.rs`); and steps of older moves come late.
+//! Real nodes are killed before each step of a move, a join and a removal, and as a successor takes over, at which they are made to wait (`crates/raft/src/failpoints.rs`); and steps of older moves come late.
 //!
 //! Who is killed takes turns: of the three that take part each one, each two and all. `KVORUM_CRASH_ROUNDS=7` gives every step all seven.
 #![cfg(debug_assertions)]

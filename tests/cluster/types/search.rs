@@ -1,4 +1,4 @@
-//! `FT.*` on real nodes. The tests in `src/search/` cover the queries themselves.
+//! `FT.*` on real nodes. The tests in `crates/search/src/` cover the queries themselves.
 
 use std::collections::BTreeSet;
 use std::io::Read;

@@ -32,7 +32,7 @@ pub struct Docs {
 
 impl Docs {
     /// The feature level of the release that added the command. A node of an earlier release does not know its name.
-    pub(crate) fn level(&self) -> u16 {
+    pub fn level(&self) -> u16 {
         match self.since {
             "0.1.0" => 1,
             "0.2.0" => 2,

@@ -168,7 +168,7 @@ impl Balance {
     /// dissolved, because they block other moves. An operator's moves are left alone, since the operator may be freeing
     /// space. `short` holds the groups that are short of space now. Call this every round.
     ///
-    /// § The abort is safe at any step of a move, because a committed move stays committed (`cluster/moves.rs`).
+    /// § The abort is safe at any step of a move, because a committed move stays committed (`topology/moves.rs`).
     pub fn give_up(&mut self, topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> Vec<MetaOp> {
         let now = Instant::now();
         self.note_short(short, topology.evening_asked(), now);

@@ -6,7 +6,7 @@
 //! 1. Move replicas and leaders off lost nodes.
 //! 2. Move them off draining nodes.
 //! 3. Bring each group to the configured number of replicas.
-//! 4. Spread each group over the zones (`cluster/zones.rs`).
+//! 4. Spread each group over the zones (`topology/zones.rs`).
 //! 5. Create missing groups, by default one for each node.
 //! 6. Balance replicas, then leaders, until the nodes' counts differ by at most one.
 //! 7. Balance slots (`slots.rs`).

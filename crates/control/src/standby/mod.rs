@@ -16,7 +16,7 @@
 //! | `orders` | what an operator asks for |
 //! | `source`, `line` | calls to the other cluster, and their connection |
 //!
-//! `cluster/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and
+//! `topology/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and
 //! `replication/supply/` the source's side.
 
 mod copying;

@@ -1,4 +1,4 @@
-//! How far a group has followed each stream (`cluster/followed.rs`). Pure.
+//! How far a group has followed each stream (`topology/followed.rs`). Pure.
 //!
 //! A step is logged only if [`Cursors::admits`] it, with no other entry in flight (`proposer/following.rs`). So links
 //! of several nodes may race, and a link may repeat a batch whose outcome it does not know.

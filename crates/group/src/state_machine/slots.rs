@@ -10,7 +10,7 @@
 //!                                      └──────────────────────────────┴────── Settle(m): aborted ───> absent
 //! ```
 //!
-//! 1. The meta group logs that m is started (`cluster/moves.rs`).
+//! 1. The meta group logs that m is started (`topology/moves.rs`).
 //! 2. The source's leader sends the slot's data in pages, which the target logs (Begin, Stage). It then repeatedly
 //!    sends what has changed since, until little is left. The source keeps serving requests.
 //! 3. The meta group confirms that m is still open, which also shows that it can decide. The source logs Freeze(m).

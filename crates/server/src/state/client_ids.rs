@@ -6,7 +6,7 @@
 //! ```
 //! § Ids stay below 2^53, because JavaScript and Lua hold them in doubles.
 //!
-//! The topology keeps the tags unique (`cluster/proxies.rs`). The counter starts at a value from the wall clock, so a
+//! The topology keeps the tags unique (`topology/proxies.rs`). The counter starts at a value from the wall clock, so a
 //! restarted node repeats no recent id unless it has averaged more than 8,000 connections a second. That value wraps
 //! every 199 days.
 

@@ -1,4 +1,4 @@
-//! The stored libraries (`cluster/libraries.rs`) in the form that the Lua engine runs, by function name. Nothing here
+//! The stored libraries (`topology/libraries.rs`) in the form that the Lua engine runs, by function name. Nothing here
 //! runs Lua: each interpreter compiles a library when it first calls one of its functions.
 
 use std::collections::HashMap;

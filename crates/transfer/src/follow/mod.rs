@@ -9,7 +9,7 @@
 //! `supervisor` starts and retries `link`s, `handshake` asks for the stream, and `snapshot` reads what may precede it.
 //! `intake` takes the memory for large values.
 //!
-//! With several groups, or for a Redis Cluster, there is one link for each stream (`cluster/followed.rs`). Its
+//! With several groups, or for a Redis Cluster, there is one link for each stream (`topology/followed.rs`). Its
 //! `courier` brings each batch to the groups' leaders, and one `surveyor` watches the source's shards.
 //!
 //! The replicated side is in `group/state_machine/following.rs` and `group/replica/following.rs`.

@@ -8,7 +8,7 @@ use kvorum_protocol::Frame;
 
 use super::error::MigrateError;
 use super::sides::Info;
-use crate::client::progress::say;
+use crate::client::say;
 use crate::client::{ClientError, Connection};
 use crate::error::keys;
 use crate::follow::{LinkError, check_kind};

@@ -1,4 +1,4 @@
-//! Changes what decides the number of groups (`cluster/group_count.rs`): the operator's setting, and this node's mode.
+//! Changes what decides the number of groups (`topology/group_count.rs`): the operator's setting, and this node's mode.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A node's part in recovering from lost memory, with `--storage memory`. `cluster/losses.rs` has the meta group's
+//! A node's part in recovering from lost memory, with `--storage memory`. `topology/losses.rs` has the meta group's
 //! part.
 //!
 //! § A restarted node never takes part as the data replicas that it was, because it has forgotten their votes and the

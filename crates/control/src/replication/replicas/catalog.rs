@@ -1,4 +1,4 @@
-//! The definitions of the search indexes (`cluster/indexes.rs`), parsed once for each node.
+//! The definitions of the search indexes (`topology/indexes.rs`), parsed once for each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Puts the cluster-wide parameters (`cluster/config.rs`) into force on this node, and changes them.
+//! Puts the cluster-wide parameters (`topology/config.rs`) into force on this node, and changes them.
 //!
 //! The meta group's log brings a change to every node eventually. To make it prompt, two nodes can also exchange the
 //! newest parameters that they know. Only committed parameters are exchanged, so the higher version always wins. A node

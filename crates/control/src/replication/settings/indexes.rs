@@ -1,4 +1,4 @@
-//! Reads and changes the definitions of search indexes (`cluster/indexes.rs`). They spread as function libraries do.
+//! Reads and changes the definitions of search indexes (`topology/indexes.rs`). They spread as function libraries do.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Gives a cluster that was upgraded from release 0.1 its key. `cluster/key.rs` has the rules.
+//! Gives a cluster that was upgraded from release 0.1 its key. `topology/key.rs` has the rules.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reads and changes the function libraries (`cluster/libraries.rs`).
+//! Reads and changes the function libraries (`topology/libraries.rs`).
 //!
 //! Libraries travel only in the meta group's log and snapshots. Nodes learn that there is a change to wait for from the
 //! exchange of cluster-wide parameters (`cluster_config.rs`), whose version rises with it.

@@ -1,4 +1,4 @@
-//! Changes the cluster's part in a pair (`cluster/pairing.rs`), and puts its status together from the groups' leaders.
+//! Changes the cluster's part in a pair (`topology/pairing.rs`), and puts its status together from the groups' leaders.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reads and changes the ACL users (`cluster/users.rs`). They travel as the function libraries do (`libraries.rs`).
+//! Reads and changes the ACL users (`topology/users.rs`). They travel as the function libraries do (`libraries.rs`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Tells the meta group which availability zone this node is in. `cluster/zones.rs` has what follows from that.
+//! Tells the meta group which availability zone this node is in. `topology/zones.rs` has what follows from that.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `FT.*`, at the node or proxy that the client has asked.
 //!
 //! § Every node answers for the whole cluster, in both modes, and never redirects. Definitions come from the meta group
-//! (`cluster/indexes.rs`), and each group's leader searches its own index (`per_group/search.rs`).
+//! (`topology/indexes.rs`), and each group's leader searches its own index (`per_group/search.rs`).
 //!
 //! | file | holds |
 //! |---|---|
