@@ -59,7 +59,7 @@ pub(super) struct Match<'a> {
 }
 
 impl<C: Content> Index<C> {
-    #[cfg(any(test, fuzzing))]
+    #[cfg(any(debug_assertions, fuzzing))]
     pub fn search(&self, request: &Request, slots: &SlotSet, budget: &Budget<'_>) -> Result<super::Part, SearchError> {
         let encoded = self.search_within(usize::MAX, request, slots, budget, &mut |_| ())?;
         Ok(postcard::from_bytes(&encoded).expect("a part"))
