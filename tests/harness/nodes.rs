@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use super::cgroup::Cgroup;
+use super::flags::timers_unless_named;
 use super::host::Stopwatch;
 use super::ports::{HTTP_OFFSET, LOOPBACK, free_ports};
 use super::waiting::eventually;
@@ -19,6 +20,11 @@ const TAIL_LINES: usize = 25;
 
 /// The binary under test.
 pub const KVORUM: &str = env!("CARGO_BIN_EXE_kvorum");
+
+/// Whether the binary is of the dev profile, and so about ten times slower than a release.
+fn is_unoptimised() -> bool {
+    Path::new(KVORUM).parent().is_some_and(|folder| folder.ends_with("debug"))
+}
 
 /// One node: its ports, its directory and its process.
 pub struct Node {
@@ -53,6 +59,9 @@ impl Node {
         // Variables that steer the tests, or the developer's own node, are not this node's settings.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KVORUM_")) {
             command.env_remove(name);
+        }
+        if is_unoptimised() && self.program.len() > 1 {
+            command.envs(timers_unless_named(&self.flags));
         }
         let child = command
             .envs(&self.environment)
