@@ -9,6 +9,7 @@ FROM rust:1.95-trixie AS outline
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY bench/micro bench/micro
+COPY tests/features tests/features
 COPY crates crates
 COPY src src
 RUN find . -type f ! -name 'Cargo.*' ! -name lib.rs ! -name main.rs ! -path ./crates/script/build.rs \

@@ -17,6 +17,7 @@ mod source;
 mod tiers;
 
 use std::fs;
+use std::path::Path;
 
 use source::{Source, assert_none, identifiers_after, manifests, root, sources};
 
@@ -200,6 +201,20 @@ fn every_dependency_says_why_it_is_there() {
         offences.extend(own.map(|line| format!("{}: {line}", path.display())));
     }
     assert_none("Each dependency has a sentence in the workspace's Cargo.toml on why it is there.", &offences);
+}
+
+#[test]
+fn the_tests_of_each_crate_share_their_dependencies() {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).unwrap();
+    let (workspace, shared) = (read(Path::new("Cargo.toml")), read(Path::new("tests/features/Cargo.toml")));
+    let table = workspace.split("\n[").find(|table| table.starts_with("workspace.dependencies]")).unwrap();
+    let names = table.lines().filter_map(|line| line.split_once(" = ")).map(|(name, _)| name);
+    let is_shared = |name: &str| shared.lines().any(|line| line.split(['.', ' ']).next() == Some(name));
+    let missing = names.filter(|name| !name.starts_with("kvorum") && !is_shared(name));
+    let mut offences: Vec<String> = missing.map(|name| format!("tests/features lacks {name}")).collect();
+    let apart = manifests().into_iter().filter(|path| !read(path).contains("kvorum-test-features.workspace"));
+    offences.extend(apart.map(|path| format!("{} lacks kvorum-test-features", path.display())));
+    assert_none("`cargo test -p NAME` uses what `cargo test` has compiled; see tests/features/lib.rs.", &offences);
 }
 
 #[test]
