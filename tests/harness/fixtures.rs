@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 
+use super::ports::LOOPBACK;
 use super::requests::read;
-use super::{Cluster, LONG_WAIT, Reply, eventually};
+use super::{Cluster, LIMIT, LONG_WAIT, Reply, eventually, read_reply};
 
 const TAR_BLOCK_BYTES: usize = 512;
 
@@ -48,6 +50,17 @@ pub fn unpack_archive(fixture: &str, node_count: usize, flags: &[&str]) -> (Clus
     (cluster, listings)
 }
 
+/// Listens where the nodes of a fixture look for their source. Waits while another run of the tests has that port.
+pub fn listen_at(port: u16) -> TcpListener {
+    let mut listener = None;
+    let is_bound = || {
+        listener = TcpListener::bind((LOOPBACK, port)).ok();
+        listener.is_some()
+    };
+    eventually(LIMIT, || format!("port {port} is free"), is_bound);
+    listener.expect("it is bound")
+}
+
 /// The names and contents in a ustar archive that holds only regular files.
 fn tar_files(mut archive: &[u8]) -> Vec<(&str, &[u8])> {
     let mut files = Vec::new();
@@ -81,7 +94,28 @@ pub fn check_keys(cluster: &Cluster, keys: &[StoredKey]) {
     check_key_count(cluster, keys.len());
 }
 
-pub fn check_key_count(cluster: &Cluster, count: usize) {
+/// Every recorded request gets the reply that the old release gave, with the elements in the same order.
+pub fn check_answers(cluster: &Cluster, mut answers: &[u8]) {
+    let (mut client, mut key_count) = (cluster.client(), 0);
+    while !answers.is_empty() {
+        let [request, expected] = [(); 2].map(|()| read_reply(&mut answers).expect("RESP"));
+        let words: Vec<_> = request.items().iter().map(Reply::text).collect();
+        let found = read(cluster, &mut client, &words);
+        assert!(
+            found == expected,
+            "{:.80}\nnow: {:.900}\nthen: {:.900}",
+            request.text(),
+            found.text(),
+            expected.text()
+        );
+        // Database 0 comes last.
+        key_count = if words[0] == "SELECT" { 0 } else { key_count + usize::from(words[0] == "PEXPIRETIME") };
+    }
+    assert!(key_count > 30, "{key_count} keys");
+    check_key_count(cluster, key_count);
+}
+
+fn check_key_count(cluster: &Cluster, count: usize) {
     // A plain node counts all keys. Others count the groups that they lead, so the sum can be off while a leader moves.
     let counting = if cluster.nodes[0].is_plain() { &cluster.nodes[..1] } else { &cluster.nodes };
     let sizes = || counting.iter().map(|node| node.ask(&["DBSIZE"]).text().parse::<usize>().ok());

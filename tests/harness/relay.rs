@@ -29,9 +29,14 @@ struct Route {
 
 impl Relay {
     pub fn start(node: &Node, round_trip: Duration) -> Self {
-        let listener = TcpListener::bind((LOOPBACK, 0)).expect("a free port");
-        let relay = Self { address: listener.local_addr().expect("it is bound"), route: Arc::default() };
+        let relay = Self::cut_at(TcpListener::bind((LOOPBACK, 0)).expect("a free port"), round_trip);
         relay.lead_to(node);
+        relay
+    }
+
+    /// A relay at the address of `listener`, which is cut until [`Self::lead_to`].
+    pub fn cut_at(listener: TcpListener, round_trip: Duration) -> Self {
+        let relay = Self { address: listener.local_addr().expect("it is bound"), route: Arc::default() };
         let route = Arc::downgrade(&relay.route);
         std::thread::spawn(move || {
             while let (Ok((caller, _)), Some(route)) = (listener.accept(), route.upgrade()) {

@@ -1,5 +1,6 @@
 //! Rolling upgrades from earlier releases, and the data that those stored.
 
 mod level_3_writes;
+mod stored_by_0_5;
 mod stored_data;
 mod upgrades;

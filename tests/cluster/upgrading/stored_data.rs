@@ -1,18 +1,18 @@
 //! Data directories written by earlier releases open whole. `tests/fixtures/release-*/make.py` say what they hold.
 
 use std::io::{BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 
 use crate::harness::builds::wait_for_latest_level;
-use crate::harness::fixtures::{check_key_count, check_keys, unpack, unpack_archive};
+use crate::harness::fixtures::{check_answers, check_keys, listen_at, unpack, unpack_archive};
 use crate::harness::flags::STEADY;
 use crate::harness::requests::read;
 use crate::harness::transfer::{digests_in, digests_of, directories_of, recover};
-use crate::harness::{Cluster, LONG_WAIT, Node, Reply, encode, eventually, read_reply};
+use crate::harness::{Cluster, LONG_WAIT, Node, encode, eventually, read_reply};
 
 /// Where the nodes of `release-0.3/following.tar.xz` look for their source.
-const SOURCE_ADDRESS: &str = "127.0.0.1:9904";
-/// The prefixes of the keys, indexes and aliases in the fixtures of release 0.4.
+const SOURCE_PORT: u16 = 9904;
+/// The prefixes of the keys, indexes and aliases in the fixtures of releases 0.4 and 0.5.
 const PREFIXES: [&str; 4] = ["{a}before-small:", "{b}before-large:", "{c}after-small:", "{d}after-large:"];
 
 fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
@@ -27,6 +27,7 @@ fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directories_of_a_cluster_of_release_0_1_open_with_every_key() {
     check_fixture("cluster.tar.xz", 3, 300);
 }
@@ -36,30 +37,13 @@ fn the_directory_of_a_single_node_of_release_0_1_opens_with_every_key() {
     check_fixture("single.tar.xz", 1, 30);
 }
 
-/// Every recorded request gets the reply that the old release gave, with the elements in the same order.
-fn check_answers(cluster: &Cluster, mut answers: &[u8]) {
-    let (mut client, mut key_count) = (cluster.client(), 0);
-    while !answers.is_empty() {
-        let [request, expected] = [(); 2].map(|()| read_reply(&mut answers).expect("RESP"));
-        let words: Vec<_> = request.items().iter().map(Reply::text).collect();
-        let found = read(cluster, &mut client, &words);
-        assert!(
-            found == expected,
-            "{:.80}\nnow: {:.900}\nthen: {:.900}",
-            request.text(),
-            found.text(),
-            expected.text()
-        );
-        // Database 0 comes last.
-        key_count = if words[0] == "SELECT" { 0 } else { key_count + usize::from(words[0] == "PEXPIRETIME") };
-    }
-    assert!(key_count > 30, "{key_count} keys");
-    check_key_count(cluster, key_count);
+fn check_recorded_fixture(fixture: &str, node_count: usize, check_more: impl Fn(&Cluster)) {
+    check_recorded_fixture_with(fixture, node_count, &[], check_more);
 }
 
 /// Opens a fixture twice. `check_more` runs each time, once the recorded answers have been compared.
-fn check_recorded_fixture(fixture: &str, node_count: usize, check_more: impl Fn(&Cluster)) {
-    let (mut cluster, listings) = unpack_archive(fixture, node_count, &[]);
+pub fn check_recorded_fixture_with(fixture: &str, node_count: usize, flags: &[&str], check_more: impl Fn(&Cluster)) {
+    let (mut cluster, listings) = unpack_archive(fixture, node_count, flags);
     // The second start replays the old entries on a node whose feature level has risen.
     for _ in 0..2 {
         cluster.nodes.iter_mut().for_each(Node::start);
@@ -75,11 +59,13 @@ fn check_recorded_fixture(fixture: &str, node_count: usize, check_more: impl Fn(
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directories_of_a_cluster_of_release_0_2_open_with_every_value_user_and_function() {
     check_recorded_fixture("release-0.2/cluster.tar.xz", 3, |_| ());
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directory_of_a_single_node_of_release_0_2_opens_with_every_value_user_and_function() {
     check_recorded_fixture("release-0.2/single.tar.xz", 1, |_| ());
 }
@@ -96,18 +82,20 @@ fn check_receipts(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directories_of_a_cluster_of_release_0_3_open_with_every_document_filter_and_receipt() {
     check_recorded_fixture("release-0.3/cluster.tar.xz", 3, check_receipts);
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directory_of_a_single_node_of_release_0_3_opens_with_every_document_filter_and_receipt() {
     check_recorded_fixture("release-0.3/single.tar.xz", 1, check_receipts);
 }
 
 /// The rules and indexes of release 0.4 follow new writes, and what it deleted stays away. This changes no recorded
 /// answer.
-fn check_rules_and_indexes(cluster: &Cluster) {
+pub fn check_rules_and_indexes(cluster: &Cluster) {
     let mut client = cluster.client();
     for prefix in PREFIXES {
         let mut ask = |line: &str| {
@@ -127,16 +115,19 @@ fn check_rules_and_indexes(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directories_of_a_cluster_of_release_0_4_open_with_every_index_series_sketch_vector_and_long_string() {
     check_recorded_fixture("release-0.4/cluster.tar.xz", 3, check_rules_and_indexes);
 }
 
 #[test]
-fn the_directory_of_a_single_node_of_release_0_4_opens_with_every_index_series_sketch_vector_and_long_string() {
+#[ignore = "ci"]
+fn ci_the_directory_of_a_single_node_of_release_0_4_opens_with_every_index_series_sketch_vector_and_long_string() {
     check_recorded_fixture("release-0.4/single.tar.xz", 1, check_rules_and_indexes);
 }
 
 #[test]
+#[ignore = "long"]
 fn the_history_that_release_0_3_kept_brings_back_each_earlier_time() {
     let (cluster, listings) = unpack_archive("release-0.3/history.tar.xz", 1, &[]);
     assert_eq!(listings.len(), 4);
@@ -150,16 +141,11 @@ fn the_history_that_release_0_3_kept_brings_back_each_earlier_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_that_followed_a_redis_under_release_0_3_resumes_where_it_was() {
     let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
     let (mut cluster, listings) = unpack_archive("release-0.3/following.tar.xz", 3, &flags);
-    let mut source = None;
-    let is_bound = || {
-        source = TcpListener::bind(SOURCE_ADDRESS).ok();
-        source.is_some()
-    };
-    eventually(LONG_WAIT, || format!("{SOURCE_ADDRESS} is free"), is_bound);
-    let source = source.unwrap();
+    let source = listen_at(SOURCE_PORT);
     source.set_nonblocking(true).unwrap();
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
@@ -196,15 +182,20 @@ fn resume(mut link: TcpStream, psync: &[u8]) -> std::io::Result<TcpStream> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_from_the_directories_of_each_release_has_what_their_nodes_serve() {
     for release in ["0.1", "0.2", "0.3", "0.4"] {
         for (fixture, node_count) in [("single", 1), ("cluster", 3)] {
-            let (mut cluster, _) = unpack_archive(&format!("release-{release}/{fixture}.tar.xz"), node_count, &[]);
-            let (file, report) = recover(&directories_of(&cluster), &[]).unwrap();
-            assert!(!report.contains("Warning"), "{report}");
-            cluster.nodes.iter_mut().for_each(Node::start);
-            cluster.wait_ready();
-            assert_eq!(digests_in(&file), digests_of(&cluster), "{release} {fixture}");
+            check_backup(&format!("release-{release}/{fixture}.tar.xz"), node_count, &[]);
         }
     }
+}
+
+pub fn check_backup(fixture: &str, node_count: usize, flags: &[&str]) {
+    let (mut cluster, _) = unpack_archive(fixture, node_count, flags);
+    let (file, report) = recover(&directories_of(&cluster), &[]).unwrap();
+    assert!(!report.contains("Warning"), "{report}");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    assert_eq!(digests_in(&file), digests_of(&cluster), "{fixture}");
 }
