@@ -1,6 +1,6 @@
 //! Nodes of other releases and processors.
 //!
-//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_4` may name binaries of those releases. Without them, this build stands in:
+//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_5` may name binaries of those releases. Without them, this build stands in:
 //! it then knows only the release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
 //! `tests/build-arm` prints; its stand-in has other key hashes.
 
@@ -16,6 +16,7 @@ pub enum Build {
     Release02,
     Release03,
     Release04,
+    Release05,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
@@ -32,6 +33,7 @@ impl Build {
             Self::Release02 => 2,
             Self::Release03 => 3,
             Self::Release04 => 4,
+            Self::Release05 => 5,
             Self::Current | Self::OtherHash | Self::Arm => known_level().into(),
             Self::Next => Self::Current.level() + 1,
         }

@@ -23,7 +23,7 @@ use crate::harness::{
     Cluster, ClusterClient, Connection, LIMIT, Node, Reply, encode, eventually, eventually_with_backoff,
 };
 
-const RELEASES: [Build; 4] = [Build::Release01, Build::Release02, Build::Release03, Build::Release04];
+const RELEASES: [Build; 5] = [Build::Release01, Build::Release02, Build::Release03, Build::Release04, Build::Release05];
 /// The stages of a rolling upgrade at which the cluster is exercised.
 const ROUNDS: [&str; 3] = ["one-upgraded", "two-upgraded", "all-upgraded"];
 
@@ -92,23 +92,33 @@ fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_1_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
     check_rolling_upgrade(Build::Release01, "all-upgraded");
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_2_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
     check_rolling_upgrade(Build::Release02, "two-upgraded");
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_3_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
     check_rolling_upgrade(Build::Release03, "one-upgraded");
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_4_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
     check_rolling_upgrade(Build::Release04, "two-upgraded");
+}
+
+#[test]
+#[ignore = "long"]
+fn nodes_of_release_0_5_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    check_rolling_upgrade(Build::Release05, "one-upgraded");
 }
 
 /// The short form exercises the cluster only in `short_round`, and the releases cover all rounds between them.
@@ -160,18 +170,27 @@ fn check_rolling_upgrade(old: Build, short_round: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_2_and_upgraded_ones_forward_requests_to_each_other() {
     check_forwarding_during_an_upgrade(Build::Release02);
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_3_and_upgraded_ones_forward_requests_to_each_other() {
     check_forwarding_during_an_upgrade(Build::Release03);
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_of_release_0_4_and_upgraded_ones_forward_requests_to_each_other() {
     check_forwarding_during_an_upgrade(Build::Release04);
+}
+
+#[test]
+#[ignore = "long"]
+fn nodes_of_release_0_5_and_upgraded_ones_forward_requests_to_each_other() {
+    check_forwarding_during_an_upgrade(Build::Release05);
 }
 
 fn check_forwarding_during_an_upgrade(old: Build) {
@@ -228,7 +247,8 @@ fn check_mixed_pipeline(port: u16, key: &str) {
 }
 
 #[test]
-fn a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
+#[ignore = "ci"]
+fn ci_a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
     let mut cluster = start_cluster(&[Build::Current, Build::Release01]);
     let mut keys = (0..).map(|number| format!("key:{number}"));
     let key = keys.find(|key| cluster.nodes[0].ask(&["GET", key]) == Reply::Null).unwrap();
@@ -258,6 +278,7 @@ fn a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_first_write_of_level_2_after_a_start_is_never_refused() {
     let (upgraded, _) = unpack("single.tar.xz", 1);
     for mut cluster in [upgraded, Cluster::prepare(1, &[]), Cluster::prepare(3, &[])] {
@@ -277,24 +298,36 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
 }
 
 #[test]
-fn the_level_waits_for_a_proxy_of_the_earlier_release() {
+#[ignore = "ci"]
+fn ci_the_level_waits_for_a_proxy_of_the_earlier_release() {
+    check_level_waits_for_a_proxy(Build::Release05);
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_the_level_waits_for_a_proxy_of_release_0_4() {
+    check_level_waits_for_a_proxy(Build::Release04);
+}
+
+fn check_level_waits_for_a_proxy(old: Build) {
     let mut cluster = Cluster::prepare(1, &["--cluster-enabled", "no"]);
-    start_as(&mut cluster.nodes[0], Build::Release04);
+    start_as(&mut cluster.nodes[0], old);
     cluster.wait_ready();
     let mut proxy = prepare_proxy(&cluster, &[]);
-    start_as(&mut proxy, Build::Release04);
+    start_as(&mut proxy, old);
     wait_ready(&proxy);
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     start_as(&mut cluster.nodes[0], Build::Current);
     // With an expiry, to let the time pass in which the level would rise.
     wait_for_reply(&proxy, "SET k v PX 2000", "OK");
     wait_for_reply(&proxy, "EXISTS k", "0");
-    assert_eq!(level_at(&cluster.nodes[0]), Build::Release04.level());
+    assert_eq!(level_at(&cluster.nodes[0]), old.level());
     assert_eq!(proxy.stop(), Some(0));
     wait_for_latest_level(&cluster);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     let mut cluster = start_cluster(&[Build::Current, Build::OtherHash, Build::Current]);
     assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [Build::Current.level(); 3]);
@@ -315,8 +348,9 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
-    let releases = ByLength { short: &[Build::Release01, Build::Release04][..], long: &RELEASES[..] }.get();
+    let releases = ByLength { short: &[Build::Release01, Build::Release05][..], long: &RELEASES[..] }.get();
     // The first node writes the founding plan.
     for (old, place) in releases.iter().flat_map(|&old| [(old, 0), (old, 1)]) {
         let mut builds = [Build::OtherHash; 2];
@@ -330,6 +364,7 @@ fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
 }
 
 #[test]
+#[ignore = "long"]
 fn directories_of_release_0_1_rise_to_the_latest_level_and_open_again_whatever_the_builds_hashes() {
     let (mut cluster, keys) = unpack("cluster.tar.xz", 3);
     let magic = format!("KVSNAP{:02}", known_level());
@@ -367,6 +402,7 @@ fn check_refused_as_newer(node: &mut Node, reason: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
     let mut segment = [&b"KVORUMWL"[..], &2u32.to_le_bytes(), &[0; 8]].concat();
     segment.extend(crc32fast::hash(&segment).to_le_bytes());
@@ -389,7 +425,8 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
 }
 
 #[test]
-fn a_directory_or_an_entry_of_a_higher_feature_level_is_reported_as_newer() {
+#[ignore = "ci"]
+fn ci_a_directory_or_an_entry_of_a_higher_feature_level_is_reported_as_newer() {
     let mut cluster = start_cluster(&[Build::Current]);
     let node_file = cluster.nodes[0].directory.join("node.kvn");
     let before_the_rise = fs::read(&node_file).unwrap();
