@@ -23,6 +23,14 @@ struct Writer<'a> {
     start: usize,
 }
 
+/// What follows the head of a table in the reply.
+enum Members<'a> {
+    None,
+    Entries(Table<'a>),
+    Keys(Table<'a>),
+    Elements { count: usize },
+}
+
 impl Writer<'_> {
     fn value(&mut self, value: &Value<'_>, depth: usize) -> mlua::Result<()> {
         self.charge(0)?;
@@ -53,32 +61,59 @@ impl Writer<'_> {
         self.bridge.spend(4 + bytes / BYTES_PER_WORK)
     }
 
+    /// § The functions that recurse stay small, so that the deepest reply fits the stack of an unoptimised build too.
     fn table(&mut self, table: &Table<'_>, depth: usize) -> mlua::Result<()> {
+        match self.head(table)? {
+            Members::None => Ok(()),
+            Members::Entries(map) => self.entries(&map, depth),
+            Members::Keys(set) => self.keys(&set, depth),
+            Members::Elements { count } => self.elements(table, count, depth),
+        }
+    }
+
+    fn entries(&mut self, map: &Table<'_>, depth: usize) -> mlua::Result<()> {
+        while let Some((key, value)) = map.next_entry()? {
+            self.value(&key, depth)?;
+            self.value(&value, depth)?;
+        }
+        Ok(())
+    }
+
+    fn keys(&mut self, set: &Table<'_>, depth: usize) -> mlua::Result<()> {
+        while let Some((member, _)) = set.next_entry()? {
+            self.value(&member, depth)?;
+        }
+        Ok(())
+    }
+
+    fn elements(&mut self, array: &Table<'_>, count: usize, depth: usize) -> mlua::Result<()> {
+        for index in 1..=count {
+            self.value(&array.element(index)?, depth)?;
+        }
+        Ok(())
+    }
+
+    /// Writes all of a table but its members.
+    fn head<'s>(&mut self, table: &Table<'s>) -> mlua::Result<Members<'s>> {
         self.bridge.spend(TABLE_WORK)?;
         if self.scalar(table)? {
-            return Ok(());
+            return Ok(Members::None);
         }
         if let Value::Table(map) = table.field("map")? {
             self.reply.map(entry_count(&map)?);
-            while let Some((key, value)) = map.next_entry()? {
-                self.value(&key, depth)?;
-                self.value(&value, depth)?;
-            }
-        } else if let Value::Table(set) = table.field("set")? {
-            self.reply.set(entry_count(&set)?);
-            while let Some((member, _)) = set.next_entry()? {
-                self.value(&member, depth)?;
-            }
-        } else {
-            // An array ends at its first nil.
-            let mut count = 0;
-            while !matches!(table.element(count + 1)?, Value::Nil) {
-                count += 1;
-            }
-            self.reply.array(count);
-            (1..=count).try_for_each(|index| self.value(&table.element(index)?, depth))?;
+            return Ok(Members::Entries(map));
         }
-        Ok(())
+        if let Value::Table(set) = table.field("set")? {
+            self.reply.set(entry_count(&set)?);
+            return Ok(Members::Keys(set));
+        }
+        // An array ends at its first nil.
+        let mut count = 0;
+        while !matches!(table.element(count + 1)?, Value::Nil) {
+            count += 1;
+        }
+        self.reply.array(count);
+        Ok(Members::Elements { count })
     }
 
     /// Writes a table that stands for a single value, such as `{ok = "OK"}`. False if `table` is none of those.
