@@ -6,8 +6,8 @@
 //!
 //! # Tasks
 //!
-//! These are the node's own long-lived tasks. The others are listed in the `mod.rs` of `server`, `group/replica` and
-//! `replication`.
+//! These are the node's own long-lived tasks. The others are listed in `server/lib.rs`, `group/replica/mod.rs` and
+//! `control/replication/mod.rs`.
 //!
 //! | task | wakes on | does | in |
 //! |---|---|---|---|

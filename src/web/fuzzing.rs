@@ -106,7 +106,8 @@ fn check_key_request(head: &Parts) -> HttpResponse {
 }
 
 #[test]
-fn requests_with_any_one_byte_changed_are_answered_or_refused() {
+#[ignore = "ci"]
+fn ci_requests_with_any_one_byte_changed_are_answered_or_refused() {
     let keys: &[u8] = include_bytes!("../../tests/fuzz/corpus/http/keys");
     let pages: &[u8] = include_bytes!("../../tests/fuzz/corpus/http/pages");
     assert_eq!(check_requests(keys), [204, 204, 400, 204]);

@@ -128,6 +128,7 @@ const SAMPLES: &[Sample] = &[
 ];
 
 #[test]
+#[ignore = "long"]
 fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {

@@ -174,6 +174,7 @@ struct Generator {
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_get_the_oracles_replies_at_a_leader_a_follower_and_a_proxy() {
     let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
     let (cluster, proxy) = start(1, PLAIN);
@@ -184,6 +185,7 @@ fn mixed_pipelines_get_the_oracles_replies_at_a_leader_a_follower_and_a_proxy() 
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_get_the_oracles_replies_with_several_groups() {
     let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
     let (cluster, proxy) = start(3, PLAIN);
@@ -193,6 +195,7 @@ fn mixed_pipelines_get_the_oracles_replies_with_several_groups() {
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_on_home_keys_get_the_oracles_replies_with_spread() {
     let Some(oracle) = Oracle::start_known("redis-server-7.4", &[]) else { return };
     let (cluster, proxy) = start(3, SPREAD);

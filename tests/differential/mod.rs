@@ -44,16 +44,19 @@ const SPREAD_PROTOCOLS: ByLength<&[&str]> = ByLength { short: &["2"], long: &["2
 type Pipeline = Vec<(Request, Compare)>;
 
 #[test]
+#[ignore = "long"]
 fn random_commands_get_the_oracles_replies_in_resp2() {
     compare_in("2", &Cluster::start(1, FLAGS), &mut |_| ());
 }
 
 #[test]
+#[ignore = "long"]
 fn random_commands_get_the_oracles_replies_in_resp3() {
     compare_in("3", &Cluster::start(1, FLAGS), &mut |_| ());
 }
 
 #[test]
+#[ignore = "long"]
 fn random_commands_get_the_oracles_replies_with_every_string_cold() {
     let Some(cluster) = start_cold(1, FLAGS) else { return };
     let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
@@ -62,6 +65,7 @@ fn random_commands_get_the_oracles_replies_with_every_string_cold() {
 }
 
 #[test]
+#[ignore = "long"]
 fn random_commands_on_home_keys_get_the_oracles_replies_with_spread() {
     let cluster = Cluster::start(1, &[FLAGS, SPREAD, &["--groups", "3"]].concat());
     for protocol in SPREAD_PROTOCOLS.get() {

@@ -67,6 +67,7 @@ const POOLS: &[Pool] = &[
 ];
 
 #[test]
+#[ignore = "long"]
 fn filters_of_clients_and_key_slots_select_what_valkeys_do() {
     let bus_port = free_ports(1)[0].to_string();
     let flags = ["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--cluster-databases", "16"];

@@ -8,7 +8,8 @@ use crate::harness::launch::outcome;
 use crate::harness::{KVORUM, Node, free_ports, skip};
 
 #[test]
-fn the_page_runs_as_written() {
+#[ignore = "ci"]
+fn ci_the_page_runs_as_written() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
         return skip("`redis-cli`");
     }

@@ -16,6 +16,7 @@ const DEFAULT_SECONDS: ByLength<u64> = ByLength { short: 15, long: 27 };
 const CONTROL_SECONDS: u64 = 120;
 
 #[test]
+#[ignore = "long"]
 fn every_key_is_linearizable_through_every_fault() {
     let seed = seed();
     let seconds = from_environment("KVORUM_FAULT_SECONDS").unwrap_or(DEFAULT_SECONDS.get());
@@ -28,6 +29,7 @@ fn every_key_is_linearizable_through_every_fault() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_control_finds_the_writes_that_a_redis_cluster_loses() {
     if from_environment("KVORUM_FAULT_CONTROL") != Some(1) {
         println!("not asked for: KVORUM_FAULT_CONTROL=1 runs it");

@@ -77,6 +77,7 @@ fn probe(node: SocketAddr, key: &str, stop: &AtomicBool) -> Vec<Instant> {
 }
 
 #[test]
+#[ignore = "long"]
 fn failover_table() {
     let trials = from_environment("KVORUM_FAILOVER_TRIALS").unwrap_or(1);
     let seed = seed();

@@ -11,6 +11,7 @@ const LEFT_OUT: [Fault; 6] =
     [Fault::KillTwo, Fault::KillAll, Fault::KillMovers, Fault::PowerLossOfAll, Fault::LeftBehind, Fault::SyncFails];
 
 #[test]
+#[ignore = "long"]
 fn keys_in_memory_are_linearizable_while_a_majority_runs() {
     let (nodes, seed) = (Nodes::kvorum_in_memory(), seed());
     println!("replay: KVORUM_FAULT_SEED={seed}");

@@ -11,6 +11,7 @@ use super::run::{Run, from_environment, possible_kinds, seed};
 use super::schedule::{Fault, Schedule};
 
 #[test]
+#[ignore = "long"]
 fn keys_are_linearizable_for_plain_clients() {
     for (layout, seconds) in runs(Groups::Several) {
         let (nodes, seed) = (Nodes::kvorum_as(layout), seed());
@@ -21,6 +22,7 @@ fn keys_are_linearizable_for_plain_clients() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transactions_scripts_and_queues_hold_for_plain_clients() {
     for (layout, seconds) in runs(Groups::One) {
         bank_run::prove(layout, &Fault::FORWARDING, seconds);

@@ -40,6 +40,7 @@ fn found(net: &Net, count: usize, level: &str, directory: &Path) -> Vec<Node> {
 }
 
 #[test]
+#[ignore = "long"]
 fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
     let Some(net) = Net::build(3) else { return };
     let directory = tempfile::tempdir().expect("a directory");
@@ -57,7 +58,8 @@ fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
 }
 
 #[test]
-fn a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
+#[ignore = "ci"]
+fn ci_a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
     let Some(net) = Net::build(2) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut nodes = found(&net, 2, "1", directory.path());
@@ -69,7 +71,8 @@ fn a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
 }
 
 #[test]
-fn a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees() {
+#[ignore = "ci"]
+fn ci_a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees() {
     let Some(net) = Net::build(2) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let start = |index: usize, name: &str, flags: &[&str]| {
@@ -138,7 +141,8 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
 }
 
 #[test]
-fn protected_mode_covers_keys_over_http() {
+#[ignore = "ci"]
+fn ci_protected_mode_covers_keys_over_http() {
     let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = found(&net, 1, "", directory.path()).remove(0);
@@ -153,7 +157,8 @@ fn protected_mode_covers_keys_over_http() {
 }
 
 #[test]
-fn a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys() {
+#[ignore = "ci"]
+fn ci_a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys() {
     let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = found(&net, 1, "", directory.path()).remove(0);

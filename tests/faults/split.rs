@@ -33,6 +33,7 @@ fn set(node: &Node, value: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_that_is_cut_off_while_its_group_gets_other_voters_neither_writes_nor_reads() {
     let mut placed = Nodes::place(4, "--data-dir", flags);
     if placed.net.is_none() {

@@ -15,11 +15,13 @@ const DEFAULT_SECONDS: ByLength<u64> = ByLength { short: 0, long: 12 };
 const FIRST_FAULTS: [Fault; 3] = [Fault::KillLeader, Fault::LeaderAlone, Fault::Transfers];
 
 #[test]
+#[ignore = "long"]
 fn transactions_over_several_slots_hold_through_faults() {
     prove(Layout { clients: ClientKind::Cluster, groups: Groups::One }, &FIRST_FAULTS, seconds());
 }
 
 #[test]
+#[ignore = "long"]
 fn transactions_in_a_moving_slot_hold_through_faults() {
     prove(Layout { clients: ClientKind::Cluster, groups: Groups::Several }, &FIRST_FAULTS, seconds());
 }

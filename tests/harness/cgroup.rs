@@ -207,6 +207,7 @@ fn sum_of_fields(file: &Path, names: &[&str]) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_own_cgroup_is_found_in_both_versions() {
     let version_1 = "5:cpu,cpuacct:/\n4:memory:/a/b\n0::/c\n";
     assert_eq!(own_cgroup(version_1, "memory"), Some("/sys/fs/cgroup/memory/a/b".into()));
@@ -216,6 +217,7 @@ fn the_own_cgroup_is_found_in_both_versions() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_process_above_its_limit_is_noticed_and_its_cgroup_is_removed() {
     let (cgroup, directory) = (Cgroup::new(16).with_half_a_core(), tempfile::tempdir().unwrap());
     let made: Vec<PathBuf> = cgroup.memory.iter().chain(&cgroup.cpu).map(|own| own.0.clone()).collect();

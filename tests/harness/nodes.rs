@@ -60,7 +60,7 @@ impl Node {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KVORUM_")) {
             command.env_remove(name);
         }
-        if is_unoptimised() && self.program.len() > 1 {
+        if is_unoptimised() && self.program.iter().any(|word| word == "server") {
             command.envs(timers_unless_named(&self.flags));
         }
         let child = command

@@ -10,6 +10,7 @@ use crate::harness::queries::wait_for_reply;
 const LIMIT_MIB: ByLength<u64> = ByLength { short: 128, long: 400 };
 
 #[test]
+#[ignore = "long"]
 fn a_cache_survives_small_values_after_large_ones_and_restarts() {
     let mut site = Site::start(LIMIT_MIB.get(), Policy::Cache, "--maxmemory 60%");
     site.write(100_000, 100);
@@ -18,6 +19,7 @@ fn a_cache_survives_small_values_after_large_ones_and_restarts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_with_maxmemory_near_its_limit_survives_large_values_after_small_ones() {
     let mut site = Site::start(LIMIT_MIB.get(), Policy::Cache, "--maxmemory 85%");
     site.write(2000, 90);
@@ -26,6 +28,7 @@ fn a_cache_with_maxmemory_near_its_limit_survives_large_values_after_small_ones(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_without_maxmemory_fills_its_limit_and_evicts_nothing_for_a_backup() {
     let mut site = Site::start(256, Policy::Cache, "--storage memory");
     site.write(FILL_BYTES, 150);
@@ -37,6 +40,7 @@ fn a_cache_without_maxmemory_fills_its_limit_and_evicts_nothing_for_a_backup() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_of_release_0_4_is_upgraded_under_load_and_then_needs_no_maxmemory() {
     // Release 0.4 needs 100 MB beside its data. The long form has the share that its chart set.
     let (limit_mib, flags) = ByLength { short: (192, "--maxmemory 40%"), long: (512, "--maxmemory 60%") }.get();

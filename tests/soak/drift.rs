@@ -19,11 +19,13 @@ const SETS_PER_SIZE_MAX: ByLength<u64> = ByLength { short: 60_000, long: u64::MA
 const EVENT_ROUNDS: ByLength<usize> = ByLength { short: 1, long: 3 };
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_is_never_killed_and_refuses_no_small_write() {
     soak(Policy::Cache, "memory", 1);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_is_never_killed_and_loses_no_write() {
     soak(Policy::NoEviction, "disk", 3);
 }

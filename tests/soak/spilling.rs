@@ -14,11 +14,13 @@ use crate::harness::spilling::{figure, let_spill};
 const SIZE: ByLength<(u64, u64)> = ByLength { short: (160, 150), long: (256, 500) };
 
 #[test]
+#[ignore = "long"]
 fn a_cache_in_memory_holds_more_than_its_limit_through_faults() {
     disturb("memory", &[Event::Kill, Event::SlotMoves, Event::Backup]).finish();
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_on_disk_holds_more_than_its_limit_through_faults_and_a_restart_of_all() {
     let mut site = disturb("disk", &[Event::Refill]);
     site.begin("restart of all");

@@ -10,6 +10,7 @@ use crate::harness::transfer::{fail, rdb, start_oracle, string_record, succeed};
 use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 #[test]
+#[ignore = "long"]
 fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import() {
     for (program, preamble) in [("valkey-server", "yes"), ("redis-server-7.4", "no")] {
         let mut cluster = Cluster::prepare(1, &[]);
@@ -36,7 +37,8 @@ fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import(
 }
 
 #[test]
-fn a_cut_off_end_is_left_out_with_its_whole_transaction() {
+#[ignore = "ci"]
+fn ci_a_cut_off_end_is_left_out_with_its_whole_transaction() {
     let cluster = Cluster::start(1, &["--groups", "2"]);
     let preamble = rdb(&[&b"\xfa\x0caof-preamble\xc0\x01"[..], &string_record("a", "1")].concat());
     let (start, end) = (commands("PEXPIREAT a 9;INCR a;RENAME a b;PERSIST b"), commands("MULTI;INCR b;EXEC"));
@@ -72,7 +74,8 @@ fn the_writes_of_modules_have_the_effect_that_they_had_at_the_source() {
 }
 
 #[test]
-fn damage_elsewhere_imports_nothing() {
+#[ignore = "ci"]
+fn ci_damage_elsewhere_imports_nothing() {
     let (cluster, sound) = (Cluster::start(1, &[]), commands("SET k v"));
     let manifest = |name| format!("file {name} seq 1 type i\nfile a.aof seq 2 type i\n").into_bytes();
     for (name, file, expected) in [
@@ -96,7 +99,8 @@ fn damage_elsewhere_imports_nothing() {
 }
 
 #[test]
-fn a_zeroed_tail_is_named_with_the_size_to_which_the_file_has_to_be_cut() {
+#[ignore = "ci"]
+fn ci_a_zeroed_tail_is_named_with_the_size_to_which_the_file_has_to_be_cut() {
     let (cluster, last) = (Cluster::start(1, &[]), commands("MULTI;SET k lost;EXEC"));
     let path = cluster.directory().join("a.aof");
     for sound in [commands("SET k v"), rdb(&string_record("k", "v"))] {

@@ -34,6 +34,7 @@ fn finish_sync((mut connection, mark): (Connection, String)) -> Option<Vec<u8>> 
 
 /// One client writes 0, 1, 2 and so on to the keys in turn. At any instant, the values are less than a round apart.
 #[test]
+#[ignore = "long"]
 fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_under_writes() {
     const KEY_COUNT: usize = 24;
     let cluster = Cluster::start(3, STEADY);
@@ -82,6 +83,7 @@ fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_reader_gets_the_data_of_before_a_flush_and_no_end_mark_after_a_crash() {
     let mut cluster = Cluster::start(3, STEADY);
     let mut client = cluster.client();
@@ -99,6 +101,7 @@ fn a_slow_reader_gets_the_data_of_before_a_flush_and_no_end_mark_after_a_crash()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_is_private_and_restores_into_a_cluster_of_another_shape() {
     let (old, new) = (Cluster::start(1, &["--cluster-enabled", "no"]), Cluster::start(1, &["--groups", "3"]));
     fill(&mut old.nodes[0].connect());

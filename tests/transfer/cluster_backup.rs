@@ -17,6 +17,7 @@ fn filled() -> (Cluster, Vec<String>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_files_of_redis_cli_have_every_key_once() {
     let help = Command::new("redis-cli").args(["--cluster", "help"]).output();
     if !help.is_ok_and(|help| String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("backup")) {
@@ -35,6 +36,7 @@ fn the_files_of_redis_cli_have_every_key_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failover_between_two_files_loses_no_key_and_a_replica_gets_no_file() {
     let (cluster, keys) = filled();
     let mut connections: Vec<_> = cluster.nodes.iter().map(Node::connect).collect();

@@ -7,6 +7,7 @@ use crate::harness::sample::fill;
 use crate::harness::transfer::{fail, kvorum, start_oracle, succeed};
 
 #[test]
+#[ignore = "long"]
 fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
     let (cluster, mut writer) = (Cluster::start(3, &[&["--groups", "1"], STEADY].concat()), source.connect());
@@ -26,7 +27,8 @@ fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {
 }
 
 #[test]
-fn a_migration_that_fails_leaves_the_source_taking_writes() {
+#[ignore = "ci"]
+fn ci_a_migration_that_fails_leaves_the_source_taking_writes() {
     let Some(source) = start_oracle("valkey-server", &[]) else { return };
     let (cluster, redis, sentinel) = (Cluster::start(1, PLAIN), &mut source.connect(), &mut source.connect());
     let (node, words) = (&cluster.nodes[0], ["migrate", &url(&source), "--yes"]);
@@ -73,6 +75,7 @@ fn a_cut_over_that_was_interrupted_halfway_is_finished_by_the_next_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reading_large_values_does_not_make_the_source_evict_keys() {
     let flags = ["--maxmemory-policy", "allkeys-lru", "--rdbcompression", "no", "--maxmemory", "36mb"];
     let Some(source) = start_oracle("redis-server-7.4", &flags) else { return };
@@ -92,6 +95,7 @@ fn a_copy_may_take_longer_than_the_sources_timeout() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_migration_outlasts_a_restart_of_the_cluster() {
     let Some(source) = start_oracle("redis-server-7.4", &["--repl-diskless-sync-delay", "999"]) else { return };
     let mut cluster = Cluster::start(3, &[PLAIN, STEADY].concat());

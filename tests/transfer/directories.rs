@@ -15,6 +15,7 @@ use crate::harness::transfer::{directories_of, keys_in, recover, seeded, succeed
 use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually};
 
 #[test]
+#[ignore = "long"]
 fn the_only_survivor_gives_its_keys_functions_and_users_to_a_new_cluster() {
     let mut old = Cluster::start(3, &[PLAIN, STEADY].concat());
     let survivor = old.nodes[0].directory.clone();
@@ -39,6 +40,7 @@ fn the_only_survivor_gives_its_keys_functions_and_users_to_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_write_of_a_deposed_leader_is_left_out_before_and_after_its_truncation() {
     let mut cluster = Cluster::start(3, &[&["--groups", "1"], STEADY].concat());
     let leader = cluster.leader_of("key");
@@ -61,6 +63,7 @@ fn a_write_of_a_deposed_leader_is_left_out_before_and_after_its_truncation() {
 }
 
 #[test]
+#[ignore = "long"]
 fn slots_can_be_chosen_and_those_without_data_are_named() {
     let cluster = Cluster::start(2, &["--replicas", "1"]);
     let (mut client, keys) = (cluster.client(), (10..60).map(|number| format!("key{number}")));
@@ -131,6 +134,7 @@ fn write_of(step: usize) -> (String, String) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
     const STEP_COUNT: usize = 120;
     let mut below = seeded();

@@ -51,6 +51,7 @@ fn dies_unwarned(node: &mut Node, halt: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_it() {
     let mut cluster = Cluster::prepare(1, &["--appendfsync", "no", "--cluster-enabled", "no", "--groups", "2"]);
     let (place, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);

@@ -29,7 +29,8 @@ fn start(node: &mut Node) {
 }
 
 #[test]
-fn the_dump_of_a_real_redis_is_loaded_once_and_left_alone() {
+#[ignore = "ci"]
+fn ci_the_dump_of_a_real_redis_is_loaded_once_and_left_alone() {
     let mut cluster = prepare("", &rdb(b""));
     let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
     let Some(redis) = start_oracle("redis-server-7.4", &["--dir", directory.to_str().unwrap()]) else { return };
@@ -45,6 +46,7 @@ fn the_dump_of_a_real_redis_is_loaded_once_and_left_alone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_setting_gets_in_the_way_and_flushed_keys_stay_away() {
     let dump = rdb(&[&records(100), &b"\xfe\x09"[..], &string_record("large", &"x".repeat(3 << 20))].concat());
     for lines in [
@@ -67,7 +69,8 @@ fn no_setting_gets_in_the_way_and_flushed_keys_stay_away() {
 }
 
 #[test]
-fn maxmemory_applies_once_the_dump_is_loaded() {
+#[ignore = "ci"]
+fn ci_maxmemory_applies_once_the_dump_is_loaded() {
     let mut cluster = prepare("maxmemory 1mb\nmaxmemory-policy allkeys-lru", &rdb(&records(12_000)));
     let node = &mut cluster.nodes[0];
     start(node);
@@ -76,6 +79,7 @@ fn maxmemory_applies_once_the_dump_is_loaded() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
     let mut cluster = prepare("log-segment-bytes 1mb\nlog-bytes-max 4mb", &rdb(&records(100_000)));
     let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
@@ -101,7 +105,8 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
 }
 
 #[test]
-fn data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
+#[ignore = "ci"]
+fn ci_data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
     let (sound, aof) = (rdb(&records(3)), b"*1\r\n$8\r\nFLUSH".to_vec());
     for (name, file, advice, count) in [
         ("dump.rdb", sound[..sound.len() - 3].to_vec(), "cut off", 0),
@@ -124,7 +129,8 @@ fn data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
 }
 
 #[test]
-fn a_node_that_has_run_before_or_has_peers_loads_nothing() {
+#[ignore = "ci"]
+fn ci_a_node_that_has_run_before_or_has_peers_loads_nothing() {
     let (mut used, mut founders) = (Cluster::start(1, &[]), Cluster::prepare(2, &[]));
     used.nodes[0].kill();
     for cluster in [&mut used, &mut founders] {
@@ -141,6 +147,7 @@ fn a_node_that_has_run_before_or_has_peers_loads_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_can_log_in_during_the_load_and_info_tells_them_when_it_is_over() {
     let mut cluster = prepare("requirepass overridden\nuser default on >right ~* +@all", &rdb(&records(50_000)));
     let node = &mut cluster.nodes[0];
@@ -173,7 +180,8 @@ fn the_marker_of_another_nodes_load_erases_nothing() {
 }
 
 #[test]
-fn flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_start() {
+#[ignore = "ci"]
+fn ci_flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_start() {
     let dump = rdb(&string_record("k", "dump"));
     for (dump, appendonly, expected) in
         [(Some(&dump), "no", "dump"), (Some(&dump), "yes", "log"), (None, "no", "(nil)")]

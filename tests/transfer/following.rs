@@ -152,7 +152,8 @@ fn an_emptied_document_stays_unless_the_sources_module_is_that_of_redis_8() {
 }
 
 #[test]
-fn a_restart_resumes_behind_the_last_whole_transaction_and_in_its_database() {
+#[ignore = "ci"]
+fn ci_a_restart_resumes_behind_the_last_whole_transaction_and_in_its_database() {
     let mut cluster = Cluster::start(1, &["--log-segment-bytes", "1mb", "--log-bytes-max", "4mb"]);
     let node = &mut cluster.nodes[0];
     let listener = follow_scripted(node);
@@ -219,6 +220,7 @@ fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_i
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
     let cluster = Cluster::start(1, &["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"]);
     let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
@@ -235,7 +237,8 @@ fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
 }
 
 #[test]
-fn a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_read() {
+#[ignore = "ci"]
+fn ci_a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_read() {
     let Some(source) = start_oracle("redis-server-7.4", &[]) else { return };
     let (cluster, redis) = (Cluster::start(1, PLAIN), &mut source.connect());
     let node = &cluster.nodes[0];
@@ -261,7 +264,8 @@ fn a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_rea
 }
 
 #[test]
-fn a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
+#[ignore = "ci"]
+fn ci_a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
     let (cluster, source) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
     let [admin, writer] = &mut [(); 2].map(|()| cluster.nodes[0].connect());
     for delay in 0..20 {
@@ -274,6 +278,7 @@ fn a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
     let (site, port) = (Site::generate(), free_ports(1)[0].to_string());
     let files = site.flags();

@@ -10,6 +10,7 @@ use crate::harness::random_commands::load::send_round;
 use crate::harness::transfer::{start_oracle, succeed};
 
 #[test]
+#[ignore = "long"]
 fn after_every_kind_of_fault_the_cut_over_finds_all_values_and_expiry_times_equal() {
     let flags = ["--repl-backlog-size", "256mb", "--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0"];
     let named = std::env::var("KVORUM_ORACLE").ok().map(|program| Oracle::start_program(&program, &flags).unwrap());

@@ -67,6 +67,7 @@ fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
     let flags = [SMALL_FILES, STEADY, &["--history", "1h", "--cluster-enabled", "no", "--groups", "2"]].concat();
     let (mut cluster, mut below, mut moments) = (Cluster::start(3, &flags), seeded(), Vec::new());
@@ -105,6 +106,7 @@ fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
     let cluster = Cluster::start(3, &[STEADY, &["--history", "1h", "--cluster-enabled", "no"]].concat());
     ask(&mut cluster.nodes[0].connect(), "ACL SETUSER intern on >secret +@all ~*");
@@ -134,6 +136,7 @@ fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_history_survives_a_restart_and_gives_way_to_its_time_to_the_disk_and_to_being_turned_off() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h", "--disk-free-min", "0"]].concat());
     let restart = |cluster: &mut Cluster, flag: &str, value: &str| {
@@ -164,6 +167,7 @@ fn the_history_survives_a_restart_and_gives_way_to_its_time_to_the_disk_and_to_b
 }
 
 #[test]
+#[ignore = "long"]
 fn the_time_before_a_flush_brings_back_the_writes_of_its_own_millisecond() {
     let cluster = Cluster::start(1, &["--appendfsync", "no", "--cluster-enabled", "no"]);
     let connection = &mut cluster.nodes[0].connect();
@@ -179,6 +183,7 @@ fn the_time_before_a_flush_brings_back_the_writes_of_its_own_millisecond() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flush_that_reaches_only_some_groups_is_logged() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--replicas", "1"]);
     cluster.nodes[2].kill();
@@ -189,7 +194,8 @@ fn a_flush_that_reaches_only_some_groups_is_logged() {
 }
 
 #[test]
-fn older_files_are_read_only_to_make_up_for_damage() {
+#[ignore = "ci"]
+fn ci_older_files_are_read_only_to_make_up_for_damage() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h"]].concat());
     churn(&cluster, || retired_count(&cluster.nodes[0], "log") > 3);
     let (expected, node) = (digests_of(&cluster), &mut cluster.nodes[0]);
@@ -204,7 +210,8 @@ fn older_files_are_read_only_to_make_up_for_damage() {
 }
 
 #[test]
-fn a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
+#[ignore = "ci"]
+fn ci_a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
     let mut cluster = Cluster::prepare(1, &[SMALL_FILES, &["--history", "1h", "--disk-free-min", "0"]].concat());
     let Some(disk) = Disk::mount(&cluster.nodes[0].directory, "128m") else { return };
     cluster.nodes[0].start();
@@ -225,6 +232,7 @@ fn a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_copy_that_does_not_go_past_the_time_comes_with_a_warning() {
     let mut cluster = Cluster::start(3, &[STEADY, &["--cluster-enabled", "no"]].concat());
     let leader = cluster.leader_of("key");

@@ -15,7 +15,8 @@ fn numbered_records(count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
+#[ignore = "ci"]
+fn ci_a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
     let cluster = Cluster::start(1, &[]);
     let with = |last: &[u8]| rdb(&[&[0xF5][..], &rdb_string(LIBRARY), &numbered_records(3100), last].concat());
     let (sound, mut flipped) = (with(b""), with(b""));
@@ -40,7 +41,8 @@ fn a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn existing_keys_and_libraries_are_refused_kept_or_replaced_as_asked() {
+#[ignore = "ci"]
+fn ci_existing_keys_and_libraries_are_refused_kept_or_replaced_as_asked() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
     let (node, large) = (&mut cluster.nodes[0].connect(), "x".repeat(3 << 20));
     let expired = [&[0xFC][..], &0_i64.to_le_bytes(), &string_record("gone", "v")].concat();
@@ -81,6 +83,7 @@ fn has_keys(cluster: &Cluster) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_import_outlives_the_node_that_it_was_given() {
     let mut cluster = Cluster::start(3, &[]);
     assert_eq!(import_through_a_crash(&mut cluster, &numbered_records(30_000)), "Imported 30,000 keys.\n");
@@ -88,6 +91,7 @@ fn an_import_outlives_the_node_that_it_was_given() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_large_list_gets_each_element_once_through_the_crash_of_a_plain_node() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no"]);
     let elements: Vec<String> = (0..40).map(|number| format!("{number:04}").repeat(100_000)).collect();
@@ -99,7 +103,8 @@ fn a_large_list_gets_each_element_once_through_the_crash_of_a_plain_node() {
 
 /// § Whichever connection creates the temporary key, it must expire if the import does not get to delete it.
 #[test]
-fn each_piece_of_a_large_set_is_followed_by_an_expiry_on_its_own_connection() {
+#[ignore = "ci"]
+fn ci_each_piece_of_a_large_set_is_followed_by_an_expiry_on_its_own_connection() {
     let cluster = Cluster::start(1, &[]);
     let members = (0..40).flat_map(|number| rdb_string(&format!("{number:04}").repeat(25_000)));
     fs::write(cluster.directory().join("set.rdb"), rdb(&[b"\x02\x03set\x28".to_vec(), members.collect()].concat()))
@@ -125,7 +130,8 @@ fn each_piece_of_a_large_set_is_followed_by_an_expiry_on_its_own_connection() {
 }
 
 #[test]
-fn mutated_files_are_read_or_refused() {
+#[ignore = "ci"]
+fn ci_mutated_files_are_read_or_refused() {
     let seed = std::env::var("KVORUM_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("replay with KVORUM_SEED={seed}");
     let mut state: u64 = seed;

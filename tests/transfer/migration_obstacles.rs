@@ -38,7 +38,8 @@ impl Drop for Configured {
 }
 
 #[test]
-fn what_shows_beforehand_stops_the_migration_before_the_source_forks_or_the_cluster_follows() {
+#[ignore = "ci"]
+fn ci_what_shows_beforehand_stops_the_migration_before_the_source_forks_or_the_cluster_follows() {
     let cluster = Cluster::start(1, &[]);
     for (program, flags, cause, expected) in [
         ("redis-server-7.4", &["--rename-command", "PSYNC", ""][..], "PING", "refuses PSYNC"),
@@ -97,7 +98,8 @@ fn a_second_run_keeps_the_source_read_only_through_a_restart_wherever_the_first_
 }
 
 #[test]
-fn the_listed_commands_remove_every_difference_in_settings_and_users() {
+#[ignore = "ci"]
+fn ci_the_listed_commands_remove_every_difference_in_settings_and_users() {
     for program in ["redis-server", "redis-server-8.8", "valkey-server"] {
         let Some(source) = start_oracle(program, &[]) else { continue };
         let (cluster, redis) = (Cluster::start(1, PLAIN), &mut source.connect());

@@ -8,6 +8,7 @@ use crate::harness::transfer::{backed_up, fail, start_oracle, succeed};
 use crate::harness::{Cluster, ClusterClient, LONG_WAIT, eventually, free_ports};
 
 #[test]
+#[ignore = "long"]
 fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_in_redis() {
     let cluster = Cluster::start(3, STEADY);
     let directory = cluster.directory().to_str().unwrap();
@@ -48,7 +49,8 @@ fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_
 }
 
 #[test]
-fn a_running_server_is_copied_with_sync_or_else_key_by_key() {
+#[ignore = "ci"]
+fn ci_a_running_server_is_copied_with_sync_or_else_key_by_key() {
     let Some(source) = start_oracle("redis-server", &[]) else { return };
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
     let (redis, node) = (&mut source.connect(), &mut cluster.nodes[0].connect());

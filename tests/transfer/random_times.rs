@@ -64,6 +64,7 @@ fn keys_at(cluster: &Cluster, time_ms: i64) -> (Keys, String) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_of_any_time_has_the_keys_of_that_time() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, PLAIN, FLAGS].concat());
     let (client, mut below) = (&mut connect(&cluster.nodes[0]), seeded());
@@ -111,6 +112,7 @@ fn a_backup_of_any_time_has_the_keys_of_that_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slot_that_has_moved_to_a_group_whose_clock_is_ahead_is_in_the_backups_in_between() {
     let mut cluster = Cluster::prepare(2, &[STEADY, PLAIN, FLAGS].concat());
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };

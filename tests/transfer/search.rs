@@ -9,7 +9,8 @@ use crate::harness::transfer::{fail, rdb, rdb_string, start_oracle, string_recor
 use crate::harness::{Cluster, encode, read_reply};
 
 #[test]
-fn definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
+#[ignore = "ci"]
+fn ci_definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
     let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     let setup = "HSET a t x ; FT.CREATE i SCHEMA t TAG ; FT.ALIASADD other i";
     check(&mut source.nodes[0].connect(), &[(setup, "1 ; OK ; OK")]);

@@ -7,7 +7,8 @@ use crate::harness::transfer::{fail, rdb, rdb_string, start_oracle, string_recor
 use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 #[test]
-fn users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the_file() {
+#[ignore = "ci"]
+fn ci_users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the_file() {
     let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &["--acl-pubsub-default", "allchannels"]));
     let (source, target) = (&mut old.nodes[0].connect(), &mut new.nodes[0].connect());
     assert_eq!(source.call(&[&b"ACL"[..], b"SETUSER", b"\xff%41", b"~\xfe%20*"]).unwrap().text(), "OK");
@@ -45,7 +46,8 @@ fn users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the
 }
 
 #[test]
-fn a_file_changes_no_other_parameter_and_does_not_open_the_default_user() {
+#[ignore = "ci"]
+fn ci_a_file_changes_no_other_parameter_and_does_not_open_the_default_user() {
     let cluster = Cluster::start(1, &[]);
     let write = |text: &str| {
         let records = [vec![0xFA], rdb_string("kvorum-settings"), rdb_string(text), string_record("key", "value")];

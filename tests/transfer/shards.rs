@@ -129,16 +129,19 @@ fn migrate_through_faults(program: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_redis_cluster_moves_into_four_groups_through_failovers_and_reshardings() {
     migrate_through_faults("redis-server-8.8", &["--groups", "4"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_valkey_cluster_moves_into_one_group_in_memory_through_failovers_and_reshardings() {
     migrate_through_faults("valkey-server", &["--storage", "memory"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finished() {
     let (Some(mut source), Some(other)) =
         (RedisCluster::start("redis-server-8.8"), RedisCluster::start("redis-server-8.8"))
@@ -190,6 +193,7 @@ fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finis
 }
 
 #[test]
+#[ignore = "long"]
 fn one_redis_moves_into_three_groups_while_each_node_is_killed() {
     let Some(source) = start_oracle("redis-server-8.8", &["--repl-backlog-size", "64mb"]) else { return };
     let (mut cluster, redis) = (start(&[PLAIN, &["--groups", "3"]].concat()), &mut source.connect());
@@ -211,6 +215,7 @@ fn one_redis_moves_into_three_groups_while_each_node_is_killed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_group_that_is_ahead_gets_no_write_twice() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
     let (mut cluster, redis) = (start(&[PLAIN, &["--groups", "3", "--replicas", "1"]].concat()), &mut source.connect());
@@ -233,6 +238,7 @@ fn a_group_that_is_ahead_gets_no_write_twice() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_source_or_a_value_that_exceeds_the_memory_makes_the_link_wait() {
     let flags = ["--enable-debug-command", "yes", "--client-output-buffer-limit", "replica 0 0 0"];
     let Some(source) = start_oracle("redis-server-8.8", &flags) else { return };

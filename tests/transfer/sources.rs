@@ -48,6 +48,7 @@ fn every_database_is_copied_from_a_server_whose_info_is_forbidden_or_has_no_keys
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_whose_info_is_forbidden_is_copied_whole_and_once() {
     let (cluster, kvorum) = (Cluster::start(1, &[]), Cluster::start(2, STEADY));
     let import = |port: u16| succeed(&cluster, &["import", &format!("redis://u:p@127.0.0.1:{port}"), "--replace"]);

@@ -12,6 +12,7 @@ use crate::harness::transfer::{digests_in, digests_of, directories_of, recover, 
 use crate::harness::{Cluster, WAIT, eventually};
 
 #[test]
+#[ignore = "long"]
 fn backups_move_into_and_out_of_a_spread_cluster_whose_directory_is_recovered_too() {
     let (ordinary, mut spread) = (Cluster::start(1, PLAIN), start());
     let client = &mut connect(&ordinary.nodes[0]);
@@ -40,7 +41,8 @@ fn backups_move_into_and_out_of_a_spread_cluster_whose_directory_is_recovered_to
 }
 
 #[test]
-fn one_redis_moves_into_a_spread_cluster_with_writes_across_home_keys() {
+#[ignore = "ci"]
+fn ci_one_redis_moves_into_a_spread_cluster_with_writes_across_home_keys() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
     let (cluster, redis) = (start(), &mut source.connect());
     ["home", "cache"].into_iter().for_each(|name| fill_collections(redis, name, 4, 3));
@@ -54,6 +56,7 @@ fn one_redis_moves_into_a_spread_cluster_with_writes_across_home_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flush_or_a_new_copy_of_one_shard_keeps_the_other_home_keys_of_a_spread_cluster() {
     // Two keys of each shard. The first shard also has the key slot that all home keys get.
     const READ: &str = "MGET b cache:{3560} c cache:{c} a cache:{a}";
@@ -80,6 +83,7 @@ fn a_flush_or_a_new_copy_of_one_shard_keeps_the_other_home_keys_of_a_spread_clus
 }
 
 #[test]
+#[ignore = "long"]
 fn a_standby_inherits_the_spread_and_keeps_it_when_promoted() {
     let source = start();
     let (client, address) = (&mut connect(&source.nodes[0]), url_of([source.nodes[0].address()]));

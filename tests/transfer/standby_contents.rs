@@ -13,11 +13,13 @@ use crate::harness::transfer::{digests_in, succeed};
 use crate::harness::{Cluster, LONG_WAIT, Reply, eventually_with_backoff, read_reply};
 
 #[test]
+#[ignore = "long"]
 fn all_types_and_definitions_reach_a_standby_of_one_group() {
     check_contents(["1", "1"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn all_types_and_definitions_reach_a_standby_with_other_groups() {
     check_contents(["2", "3"]);
 }

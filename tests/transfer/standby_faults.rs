@@ -19,6 +19,7 @@ const VALUE_BYTES: usize = 16 << 10;
 const LIMIT_MIB: u64 = 128;
 
 #[test]
+#[ignore = "long"]
 fn a_standby_needs_no_copy_after_a_failover_slot_moves_and_restarts() {
     let mut source = Cluster::start(3, &[STEADY, &["--groups", "2"]].concat());
     append(&source, "copied");
@@ -47,6 +48,7 @@ fn a_standby_needs_no_copy_after_a_failover_slot_moves_and_restarts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_broken_link_resumes_beyond_snapshots_until_it_exceeds_standby_log_bytes() {
     let mut source = Cluster::start(1, SMALL_FILES);
     let relay = Relay::start(&source.nodes[0], Duration::ZERO);
@@ -64,6 +66,7 @@ fn a_broken_link_resumes_beyond_snapshots_until_it_exceeds_standby_log_bytes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_and_its_standby_stay_within_one_limit_and_a_stopped_standby_costs_no_write() {
     let flags = [PLAIN, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]].concat();
     let mut source = start_limited(1, LIMIT_MIB, &flags);
@@ -92,6 +95,7 @@ fn a_full_cache_and_its_standby_stay_within_one_limit_and_a_stopped_standby_cost
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_copy_takes_the_room_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
     let source = Cluster::start(1, &["--groups", "2"]);
     let (node, value) = (&source.nodes[0], "v".repeat(5 << 20));

@@ -31,7 +31,8 @@ fn a_standby_is_not_founded_with_a_wrong_login_or_too_many_groups() {
 }
 
 #[test]
-fn a_refused_login_or_another_cluster_at_the_address_only_holds_the_link_up() {
+#[ignore = "ci"]
+fn ci_a_refused_login_or_another_cluster_at_the_address_only_holds_the_link_up() {
     let (source, other) = (start_source(&[]), start_source(&[]));
     let (node, relay) = (&source.nodes[0], Relay::start(&source.nodes[0], Duration::ZERO));
     let standby = start_standby(1, &format!("redis://link:sesame@{}", relay.address), &[]);
@@ -51,7 +52,8 @@ fn a_refused_login_or_another_cluster_at_the_address_only_holds_the_link_up() {
 }
 
 #[test]
-fn an_older_standby_waits_for_its_upgrade() {
+#[ignore = "ci"]
+fn ci_an_older_standby_waits_for_its_upgrade() {
     let mut source = start_source(&[]);
     let mut standby = start_standby(1, &url_of([source.nodes[0].address()]), &[]);
     source.nodes[0].kill();
@@ -64,7 +66,8 @@ fn an_older_standby_waits_for_its_upgrade() {
 }
 
 #[test]
-fn a_source_that_has_lost_its_keys_is_copied_only_on_request() {
+#[ignore = "ci"]
+fn ci_a_source_that_has_lost_its_keys_is_copied_only_on_request() {
     let mut source = start_source(&["--storage", "memory"]);
     let url = url_of([source.nodes[0].address()]);
     let mut standby = start_standby(1, &url, &[]);
@@ -81,7 +84,8 @@ fn a_source_that_has_lost_its_keys_is_copied_only_on_request() {
 }
 
 #[test]
-fn an_unrelated_cluster_with_keys_does_not_become_a_standby() {
+#[ignore = "ci"]
+fn ci_an_unrelated_cluster_with_keys_does_not_become_a_standby() {
     let (source, mut other) = (Cluster::start(1, &[]), start_source(&[]));
     let (url, expected) = (url_of([source.nodes[0].address()]), "only a cluster that was founded as a standby");
     fail(&other, &["cluster", "follow", &url, "--discard", "--yes"], expected);

@@ -27,6 +27,7 @@ struct Counter {
 }
 
 #[test]
+#[ignore = "long"]
 fn counters_are_exact_across_three_planned_promotions_while_leaders_are_killed() {
     let first = Cluster::start(3, &[STEADY, &["--groups", "2"]].concat());
     let (_first_relays, first_url) = reach_from_afar(&first);
@@ -63,7 +64,8 @@ fn counters_are_exact_across_three_planned_promotions_while_leaders_are_killed()
 }
 
 #[test]
-fn a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discarding_its_keys() {
+#[ignore = "ci"]
+fn ci_a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discarding_its_keys() {
     let old = Cluster::start(1, &[]);
     wait_for_reply(&old.nodes[0], "SET {t}kept 1", "OK");
     let relay = Relay::start(&old.nodes[0], Duration::ZERO);
@@ -92,7 +94,8 @@ fn a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discarding
 }
 
 #[test]
-fn a_seal_releases_blocked_workers_and_a_source_that_was_forced_open_ends_the_promotion() {
+#[ignore = "ci"]
+fn ci_a_seal_releases_blocked_workers_and_a_source_that_was_forced_open_ends_the_promotion() {
     let source = Cluster::start(1, &[]);
     // The source is sealed a second before the standby hears of it.
     let relay = Relay::start(&source.nodes[0], Duration::from_secs(2));

@@ -36,6 +36,7 @@ fn history() -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn series_and_open_buckets_come_from_a_file_of_redis_and_go_through_a_backup() {
     let [(first, mut imported), (_second, mut native), (third, mut restored)] = [1, 1, 3].map(start);
     assert!(!say(&mut native, &history()).contains("ERR"));
@@ -53,7 +54,8 @@ fn series_and_open_buckets_come_from_a_file_of_redis_and_go_through_a_backup() {
 }
 
 #[test]
-fn rules_across_key_slots_move_into_one_group_at_its_first_start_and_through_a_backup() {
+#[ignore = "ci"]
+fn ci_rules_across_key_slots_move_into_one_group_at_its_first_start_and_through_a_backup() {
     let mut first = Cluster::prepare(1, &[]);
     std::fs::create_dir_all(&first.nodes[0].directory).unwrap();
     std::fs::copy(APART, first.nodes[0].directory.join("dump.rdb")).unwrap();

@@ -6,6 +6,7 @@ use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 
 #[test]
+#[ignore = "long"]
 fn small_and_large_sketches_go_through_a_backup_into_three_nodes_unchanged() {
     let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
     let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));

@@ -43,6 +43,7 @@ fn await_last_backup(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_stream_carries_all_data_and_counts_as_stored_only_when_its_caller_says_so() {
     let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     fill(&mut old.nodes[0].connect());
@@ -78,6 +79,7 @@ fn a_stream_fails_when_its_reader_or_its_node_goes_away() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_knows_the_time_of_the_last_backup_also_after_a_restart() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.nodes[0].ask(&["ACL", "SETUSER", "saver", "on", "nopass", "+sync", "+replconf"]);

@@ -329,7 +329,8 @@ fn keys_of_two_slots_are_refused() {
 }
 
 #[test]
-fn a_pattern_that_takes_long_to_match_lists_no_commands() {
+#[ignore = "ci"]
+fn ci_a_pattern_that_takes_long_to_match_lists_no_commands() {
     let pattern = format!("{}b", "*".repeat(2_000_000));
     let listed = run_line(&mut Executor::new(), &format!("COMMAND LIST FILTERBY PATTERN {pattern}"));
     assert_eq!(listed, ["(error) ERR matching the pattern takes too long: it is too long, or the keys are"]);

@@ -48,7 +48,8 @@ fn every_name_has_one_rule_and_every_counterpart_exists() {
 }
 
 #[test]
-fn a_directive_means_the_same_in_a_file_and_as_a_flag() {
+#[ignore = "ci"]
+fn ci_a_directive_means_the_same_in_a_file_and_as_a_flag() {
     for (line, name, expected) in [
         ("PORT 7000", "port", "7000"),
         ("maxmemory 2GB", "maxmemory", "2147483648"),

@@ -94,7 +94,8 @@ fn random_change(source: &mut Replica, dice: &mut Dice) {
 }
 
 #[test]
-fn snapshots_and_moves_reproduce_collections_in_every_database() {
+#[ignore = "ci"]
+fn ci_snapshots_and_moves_reproduce_collections_in_every_database() {
     for seed in 0..3 {
         let (mut source, mut target) = (Replica::owning(&[key_slot()]), Replica::owning(&[key_slot()]));
         let (mut dice, mut sent) = (Dice::new(seed), None);

@@ -348,7 +348,8 @@ fn an_emptied_bucket_is_exported_as_a_tombstone() {
 }
 
 #[test]
-fn damaged_pieces_are_errors_and_never_panics() {
+#[ignore = "ci"]
+fn ci_damaged_pieces_are_errors_and_never_panics() {
     let keyspace = owned_keyspace();
     for number in 0..20 {
         put(&keyspace, number + 1, &tagged(number), &vec![7; number as usize * 30], (number % 2 == 0).then_some(9));
@@ -509,7 +510,8 @@ fn due_keys_of_many_bytes_are_collected_over_several_calls() {
 }
 
 #[test]
-fn random_keys_of_a_huge_bucket_are_drawn_evenly() {
+#[ignore = "ci"]
+fn ci_random_keys_of_a_huge_bucket_are_drawn_evenly() {
     let keyspace = owned_keyspace();
     (0..1100).for_each(|number| put(&keyspace, number + 1, &tagged(number), b"v", None));
     let mut drawn = BTreeMap::new();

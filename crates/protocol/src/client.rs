@@ -163,7 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_beyond_a_limit_or_is_no_reply_is_refused() {
+    #[ignore = "ci"]
+    fn ci_what_goes_beyond_a_limit_or_is_no_reply_is_refused() {
         let deep = |levels: usize| [&b"*1\r\n".repeat(levels)[..], b":1\r\n"].concat();
         assert!(decode_frame(&deep(FRAME_DEPTH_MAX)).is_ok_and(|frame| frame.is_some()));
         let long_line = [&b"+"[..], &vec![b'a'; FRAME_BYTES_MAX]].concat();

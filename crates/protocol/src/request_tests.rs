@@ -171,6 +171,7 @@ fn a_discarded_request_is_not_buffered_and_the_next_one_is_decoded() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_large_word_in_small_packets_is_decoded_in_linear_time() {
     const WORD_BYTES: usize = 100_000_000;
     const PACKET_BYTES: usize = 16 << 10;

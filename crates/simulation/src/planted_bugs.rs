@@ -158,7 +158,8 @@ const BUGS: &[Row] = &[
 const QUICK_BUG: &str = "ReadOvertakesWrite";
 
 #[test]
-fn every_planted_bug_is_found() {
+#[ignore = "ci"]
+fn ci_every_planted_bug_is_found() {
     let named = std::env::var("KVORUM_SIMULATION_BUG").ok().or_else(|| (!is_long()).then(|| QUICK_BUG.to_owned()));
     let chosen = BUGS.iter().filter(|row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)));
     let (mut missed, mut clean) = (Vec::new(), BTreeSet::new());

@@ -15,6 +15,7 @@ const OUTAGE_MS_MAX: u64 = 800;
 /// § The only entry that the replica has seen promptly is the one that it was sent when it came back. Without that
 /// entry, its clients would wait a second longer for wall clocks.
 #[test]
+#[ignore = "long"]
 fn a_replica_that_was_restarted_leads_a_quiet_group_without_delay() {
     for seed in 1..=3 {
         run(seed, Scenario { disturb: lose_leader_after_restart, ..Scenario::drawn() }).unwrap();

@@ -19,6 +19,7 @@ const KINDS: [Scenario; 4] = [
 
 /// A long run takes every script from beginning to end.
 #[test]
+#[ignore = "long"]
 fn no_script_breaks_an_invariant_or_goes_two_ways_from_one_seed() {
     if !cfg!(tokio_unstable) {
         return println!("SKIPPED: RUSTFLAGS lacks `--cfg tokio_unstable`, so tokio's choices are not seeded");

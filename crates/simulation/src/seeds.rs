@@ -83,6 +83,7 @@ fn no_seed_breaks_an_invariant() {
 
 /// Each founds a cluster, and loses a node at another moment.
 #[test]
+#[ignore = "long"]
 fn a_node_is_lost_as_it_founds_the_cluster() {
     (1..=FOUNDINGS.get()).for_each(|seed| run_seed(seed, LOST_FOUNDER.name));
     print();
@@ -90,6 +91,7 @@ fn a_node_is_lost_as_it_founds_the_cluster() {
 
 /// `KVORUM_SIMULATION_GROWTH` sets the first of ten seeds, instead of the one that is run each time.
 #[test]
+#[ignore = "long"]
 fn nodes_come_and_go_while_others_fail() {
     let seeds = number("KVORUM_SIMULATION_GROWTH").map_or(1..2, |first| first..first + 10);
     seeds.for_each(|seed| run_seed(seed, GROWTH.name));
@@ -97,24 +99,28 @@ fn nodes_come_and_go_while_others_fail() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_element_of_a_collection_is_lost_or_delivered_twice() {
     [JOINT_COLLECTIONS, MOVING_COLLECTIONS].into_iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn transactions_and_scripts_are_atomic_isolated_and_durable() {
     (1..=BANK_SEEDS.get()).for_each(|seed| BANKS.iter().for_each(|script| run_seed(seed, script.name)));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn forwarded_requests_are_linearizable_and_done_at_most_once() {
     (1..=BANK_SEEDS.get()).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_are_linearizable_and_keep_their_order() {
     for script in [MIXED, PLAIN_MIXED, MOVING_MIXED] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -123,24 +129,28 @@ fn mixed_pipelines_are_linearizable_and_keep_their_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn scripts_and_transactions_that_only_read_see_nothing_stale_or_uncommitted() {
     [DEPOSED_READS, UNLEASED_DEPOSED_READS, UNCOMMITTED_READS].iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn a_watch_misses_no_write_in_flight_and_a_stopped_script_leaves_none() {
     [RACING_WATCHES, STOPPED_SCRIPTS].iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_without_memory_waits_and_lets_the_others_lead() {
     run_seed(1, MEMORY_SHORTAGE.name);
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_of_a_living_node_get_exact_outcomes() {
     for script in [EXACT_OUTCOMES, MOVING_OUTCOMES, MEMORY_OUTCOMES] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -149,18 +159,21 @@ fn clients_of_a_living_node_get_exact_outcomes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
     [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_without_its_keys_elects_another_and_is_refilled_by_it() {
     run_seed(1, DROPPED_KEYS.name);
     print();
 }
 
 #[test]
+#[ignore = "long"]
 fn cold_strings_change_no_reply_and_no_replica() {
     for script in [COLD_READS, COLD_FAULTS, COLD_BANK, COLD_MIXED, COLD_MEMORY] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -169,17 +182,20 @@ fn cold_strings_change_no_reply_and_no_replica() {
 }
 
 #[test]
+#[ignore = "long"]
 fn searches_agree_with_the_keys() {
     (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, SEARCHES.name));
     print();
 }
 
 #[test]
-fn a_leader_runs_no_call_that_was_checked_against_older_users() {
+#[ignore = "ci"]
+fn ci_a_leader_runs_no_call_that_was_checked_against_older_users() {
     run_seed(1, STALE_USERS.name);
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_go_on_beside_slow_disks_and_leases_stay_safe() {
     for script in [SLOW_DISKS, UNLEASED_SLOW_DISKS] {
         run_seed(2, script.name);
@@ -188,6 +204,7 @@ fn reads_go_on_beside_slow_disks_and_leases_stay_safe() {
 }
 
 #[test]
+#[ignore = "long"]
 fn storage_in_memory_loses_nothing_with_a_minority_and_keeps_nothing_stale() {
     (1..=BANK_SEEDS.get())
         .for_each(|seed| [MEMORY_RESTARTS, MEMORY_RESETS].iter().for_each(|script| run_seed(seed, script.name)));
@@ -195,6 +212,7 @@ fn storage_in_memory_loses_nothing_with_a_minority_and_keeps_nothing_stale() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_in_memory_that_came_back_under_its_old_id_would_be_noticed() {
     plant(Some(Bug::RestartKeepsReplicaIds));
     let outcome = run(1, MEMORY_RESETS);
@@ -205,6 +223,7 @@ fn a_replica_in_memory_that_came_back_under_its_old_id_would_be_noticed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_standby_ends_with_the_data_of_its_source() {
     for script in [STANDBY_BATCHES, STANDBY_TAKE_OVER, STANDBY_SHORT_LOG, STANDBY_FAULTS, STANDBY_GROUPS] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -213,6 +232,7 @@ fn a_standby_ends_with_the_data_of_its_source() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_standby_is_promoted_without_a_lost_write_or_two_primaries() {
     for script in [STANDBY_CANCELS, STANDBY_PROMOTIONS] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
@@ -221,6 +241,7 @@ fn a_standby_is_promoted_without_a_lost_write_or_two_primaries() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_spread_home_keys_stay_atomic_and_split_transactions_report_what_happened() {
     for script in [REFUSED_PARTS, SPLIT_TRANSACTIONS, HOME_BANK] {
         (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));

@@ -29,6 +29,7 @@ const fn one_node(disturb: fn(&mut World) -> Result<(), String>) -> Scenario {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_key_of_a_slot_on_its_way_is_missed_by_flushall_dbsize_or_scan() {
     run(1, one_node(|world| during_moves(world, flush))).unwrap();
     run(1, one_node(|world| during_moves(world, count))).unwrap();
@@ -76,6 +77,7 @@ fn flush(world: &mut World, round: u64) -> Result<(), String> {
 /// Clients that keep incrementing counters, in either group and in the moving slot, see the keys vanish at a single
 /// moment, or never if the flush did not happen.
 #[test]
+#[ignore = "long"]
 fn no_key_is_emptied_twice_by_one_flushall() {
     for seed in 1..=FLUSH_SEEDS {
         run(seed, one_node(|world| during_moves(world, flush_once))).unwrap();
@@ -187,7 +189,8 @@ fn scan(world: &mut World, round: u64) -> Result<(), String> {
 
 /// What is asked of a node that has just started is answered when its replicas have, and their keys are there.
 #[test]
-fn no_key_is_missed_while_a_node_starts() {
+#[ignore = "ci"]
+fn ci_no_key_is_missed_while_a_node_starts() {
     run(1, one_node(while_starting)).unwrap();
 }
 
@@ -212,6 +215,7 @@ fn while_starting(world: &mut World) -> Result<(), String> {
 
 /// Nobody leads any more what it led before, and nobody is said to.
 #[test]
+#[ignore = "long"]
 fn no_key_is_missed_while_all_nodes_start() {
     let scenario = Scenario { disturb: while_all_start, nodes: 3, ..Scenario::drawn() };
     for seed in 1..=5 {
@@ -243,12 +247,14 @@ fn while_all_start(world: &mut World) -> Result<(), String> {
 
 /// Groups that have lost their majority are said to have no leader, and not to be led elsewhere.
 #[test]
+#[ignore = "long"]
 fn commands_over_all_keys_tell_that_a_group_has_no_leader() {
     run(1, without_majority(count_keys)).unwrap();
 }
 
 /// The ReadIndex that is tried first is a part of the wait.
 #[test]
+#[ignore = "long"]
 fn a_read_waits_no_longer_than_requests_wait() {
     run(1, without_majority(get_key)).unwrap();
 }
@@ -291,6 +297,7 @@ fn keys_of_first(world: &World) -> impl Iterator<Item = String> {
 
 /// § Rule (e) of `group/proposal/pending.rs`: neither OK nor an error would be true.
 #[test]
+#[ignore = "long"]
 fn a_write_whose_outcome_is_unknown_ends_in_time_with_its_connection_and_is_there_once_or_not_at_all() {
     for seed in 1..=3 {
         run(seed, without_majority(write_cut_off)).unwrap();

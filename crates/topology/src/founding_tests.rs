@@ -442,6 +442,7 @@ fn without_wipes_one_cluster_can_always_still_form_and_never_two() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_wipes_at_any_step_never_two_clusters_and_only_a_lost_founder_stops_formation() {
     let (states, predecessors, model) = explore(1);
     assert!(states.len() > 100_000 && model.plans.len() > 3, "{} states, {} plans", states.len(), model.plans.len());

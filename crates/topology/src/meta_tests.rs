@@ -221,6 +221,7 @@ fn placements(topology: &Topology) -> BTreeSet<(GroupId, ReplicaId, NodeId)> {
 
 proptest! {
     #[test]
+    #[ignore = "long"]
     fn replica_ids_are_never_reused_epochs_rise_with_every_change_and_entries_repeat_safely(
         nodes in 1_usize..6, groups in 1_u32..7, replicas in 1_u32..4, ops in prop::collection::vec(any_op(), 0..40)
     ) {

@@ -8,7 +8,8 @@ use super::fixture::{info, intent, members, node, plan, seed};
 use super::{Founder, FoundingPlan, GroupId, MetaRole, NodeId, PlanError, PlanWarning, TopologyError};
 
 #[test]
-fn every_layout_is_valid_contiguous_and_balanced() {
+#[ignore = "ci"]
+fn ci_every_layout_is_valid_contiguous_and_balanced() {
     for nodes in 1..=9 {
         for groups in [1, 2, 3, 5, 9, 16, 1024] {
             for replicas in [1, 3, 5] {
@@ -95,7 +96,8 @@ fn impossible_intents_are_refused() {
 }
 
 #[test]
-fn a_plan_survives_encoding_and_damage_is_refused_without_a_panic() {
+#[ignore = "ci"]
+fn ci_a_plan_survives_encoding_and_damage_is_refused_without_a_panic() {
     let plan = plan(3, 3, 3);
     let bytes = plan.encode();
     assert_eq!(FoundingPlan::decode(&bytes), Ok(plan));

@@ -7,7 +7,8 @@ use crate::harness::host::Stopwatch;
 use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually};
 
 #[test]
-fn one_node_without_flags_owns_all_slots_and_keeps_its_data() {
+#[ignore = "ci"]
+fn ci_one_node_without_flags_owns_all_slots_and_keeps_its_data() {
     let mut cluster = Cluster::start(1, &[]);
     let node = &mut cluster.nodes[0];
     let mut connection = node.connect();
@@ -56,7 +57,8 @@ fn access_marks_are_read_by_the_policy_and_left_by_who_wants_to() {
 }
 
 #[test]
-fn a_key_of_another_node_answers_moved_with_three_words_and_a_reachable_address() {
+#[ignore = "ci"]
+fn ci_a_key_of_another_node_answers_moved_with_three_words_and_a_reachable_address() {
     let cluster = Cluster::start(3, &[]);
     let replies: Vec<Reply> = cluster.nodes.iter().map(|node| node.ask(&["GET", "foo"])).collect();
     let leader = cluster.leader_of("foo");
@@ -70,7 +72,8 @@ fn a_key_of_another_node_answers_moved_with_three_words_and_a_reachable_address(
 }
 
 #[test]
-fn pipelines_of_reads_and_writes_are_answered_in_order() {
+#[ignore = "ci"]
+fn ci_pipelines_of_reads_and_writes_are_answered_in_order() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("{p}");
     let mut connection = cluster.nodes[leader].connect();
@@ -132,7 +135,8 @@ fn who_waits_for_a_pause_to_end_counts_as_blocked() {
 }
 
 #[test]
-fn a_paused_node_sends_clients_to_others_at_once() {
+#[ignore = "ci"]
+fn ci_a_paused_node_sends_clients_to_others_at_once() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("foo");
     let paused = &cluster.nodes[(leader + 1) % 3];
@@ -209,6 +213,7 @@ fn what_was_not_run_is_in_no_slow_log_and_counts_for_what_was_named() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_of_several_refuses_a_wrong_reset_at_once_and_counts_its_peers_bytes_anew() {
     let cluster = Cluster::start(3, &[]);
     let node = &cluster.nodes[0];
@@ -260,6 +265,7 @@ fn leader_of(slots: &Reply, key_slot: i64) -> u16 {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_shows_the_same_topology_within_a_second_of_a_change_and_never_a_hole() {
     let mut cluster = Cluster::start(3, &[]);
     let mut connections: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
@@ -323,6 +329,7 @@ fn covered(slots: &Reply) -> i64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_key_seen_expired_stays_so_and_ttl_counts_down() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
@@ -376,6 +383,7 @@ fn malformed_requests_get_redis_errors_and_then_the_connection_closes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_values_travel_and_survive_a_restart() {
     let mut cluster = Cluster::start(3, &[]);
     let value: Vec<u8> = (0..20_000_000u32).map(|byte| (byte % 251) as u8).collect();
@@ -390,6 +398,7 @@ fn large_values_travel_and_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn pipelines_of_large_values_are_answered_in_order_in_both_read_modes() {
     for mode in ["lease", "read-index"] {
         let cluster = Cluster::start(1, &["--read-mode", mode]);
@@ -442,6 +451,7 @@ fn many_reads_of_large_values_need_no_more_memory_than_one_reply_and_lcs_rides_b
 }
 
 #[test]
+#[ignore = "long"]
 fn a_long_pattern_and_a_long_key_hold_up_nobody() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -466,6 +476,7 @@ fn resident(node: &Node) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_do_not_read_a_large_value_hold_no_copy_of_it_beyond_their_limit() {
     let cluster = Cluster::start(1, &["--client-output-limit", "1mb"]);
     let node = &cluster.nodes[0];
@@ -485,6 +496,7 @@ fn clients_that_do_not_read_a_large_value_hold_no_copy_of_it_beyond_their_limit(
 }
 
 #[test]
+#[ignore = "long"]
 fn many_clients_that_compare_large_values_take_the_memory_of_two() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -504,6 +516,7 @@ fn many_clients_that_compare_large_values_take_the_memory_of_two() {
 }
 
 #[test]
+#[ignore = "long"]
 fn keys_and_commands_that_no_entry_could_hold_are_refused() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -520,7 +533,8 @@ fn keys_and_commands_that_no_entry_could_hold_are_refused() {
 }
 
 #[test]
-fn wait_tells_of_the_groups_written_to_and_ends_with_its_client() {
+#[ignore = "ci"]
+fn ci_wait_tells_of_the_groups_written_to_and_ends_with_its_client() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("{w}");
     let mut connection = cluster.nodes[leader].connect();
@@ -560,6 +574,7 @@ fn wait_tells_of_the_groups_written_to_and_ends_with_its_client() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_tells_the_lag_and_the_keys_of_all_groups() {
     // Each of four nodes lacks a replica of one group.
     let cluster = Cluster::start(4, &["--replicas", "3"]);

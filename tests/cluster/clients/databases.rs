@@ -13,7 +13,8 @@ fn check(connection: &mut Connection, table: &[(&str, &str)]) {
 }
 
 #[test]
-fn databases_keep_their_keys_apart_also_after_a_restart() {
+#[ignore = "ci"]
+fn ci_databases_keep_their_keys_apart_also_after_a_restart() {
     let mut cluster = Cluster::start(1, &[]);
     check(
         &mut cluster.nodes[0].connect(),
@@ -53,6 +54,7 @@ fn databases_keep_their_keys_apart_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_several_groups_databases_move_with_their_slot_and_slots_do_not_mix() {
     let cluster = Cluster::start(3, &[]);
     let at_leader = |table: &[(&str, &str)]| check(&mut cluster.nodes[cluster.leader_of("k")].connect(), table);
@@ -71,6 +73,7 @@ fn with_several_groups_databases_move_with_their_slot_and_slots_do_not_mix() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_one_group_a_command_may_have_keys_of_several_slots() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     check(
@@ -97,6 +100,7 @@ fn with_one_group_a_command_may_have_keys_of_several_slots() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reader_sees_all_of_a_write_to_several_slots_or_none() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let (keys, is_done) = ((0..50).map(|number| format!("key{number}")).collect::<Vec<_>>(), AtomicBool::new(false));

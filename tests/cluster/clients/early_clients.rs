@@ -21,7 +21,8 @@ fn is_loading(connection: &mut Connection, words: &[&str]) -> bool {
 }
 
 #[test]
-fn a_lone_node_serves_as_soon_as_its_port_accepts() {
+#[ignore = "ci"]
+fn ci_a_lone_node_serves_as_soon_as_its_port_accepts() {
     let mut cluster = Cluster::prepare(1, &[]);
     let node = &mut cluster.nodes[0];
     for count in ["1", "2"] {

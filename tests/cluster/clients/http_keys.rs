@@ -27,6 +27,7 @@ fn basic(credentials: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn any_node_serves_any_key_in_both_modes() {
     let value: Vec<u8> = (0..=255).cycle().take(300_000).collect();
     for mode in ["yes", "no"] {
@@ -97,7 +98,8 @@ fn limits_hold_and_part_of_a_value_is_never_stored() {
 }
 
 #[test]
-fn passwords_and_acl_rules_hold_at_every_node() {
+#[ignore = "ci"]
+fn ci_passwords_and_acl_rules_hold_at_every_node() {
     let cluster = Cluster::start(3, FLAGS);
     let rules = ["ACL", "SETUSER", "app", "on", ">p:w", "~app:*", "+get", "+set"];
     assert_eq!(cluster.nodes[0].ask(&rules).text(), "OK");
@@ -152,7 +154,8 @@ fn requests_that_wait_leave_room_for_probes() {
 }
 
 #[test]
-fn a_write_whose_leader_loses_its_quorum_has_an_unknown_outcome() {
+#[ignore = "ci"]
+fn ci_a_write_whose_leader_loses_its_quorum_has_an_unknown_outcome() {
     let cluster = Cluster::start(3, FLAGS);
     // The write is refused instead if an election comes first.
     eventually(

@@ -33,7 +33,8 @@ fn questions_about_modules_roles_and_versions_get_true_answers() {
 }
 
 #[test]
-fn client_kill_maxage_closes_old_clients_on_every_node() {
+#[ignore = "ci"]
+fn ci_client_kill_maxage_closes_old_clients_on_every_node() {
     let cluster = Cluster::start(3, PLAIN);
     let node = &cluster.nodes[0];
     assert_eq!(say(node, "ACL SETUSER app on nopass +ping"), "OK");

@@ -100,6 +100,7 @@ fn assert_moved(connection: &mut Connection, line: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_answers_each_acknowledged_write_after_readonly() {
     let trio = Trio::start(&[]);
     let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
@@ -135,7 +136,8 @@ fn a_follower_answers_each_acknowledged_write_after_readonly() {
 }
 
 #[test]
-fn a_pipeline_shares_one_round_trip_and_long_reads_keep_their_place() {
+#[ignore = "ci"]
+fn ci_a_pipeline_shares_one_round_trip_and_long_reads_keep_their_place() {
     let trio = Trio::start(&[]);
     let (follower, large) = (trio.follower(1), "x".repeat(400_000));
     let members: Vec<String> = (0..5000).map(|number| format!("{number:0100}")).collect();
@@ -150,7 +152,8 @@ fn a_pipeline_shares_one_round_trip_and_long_reads_keep_their_place() {
 }
 
 #[test]
-fn no_follower_shows_a_write_that_its_leader_has_not_applied() {
+#[ignore = "ci"]
+fn ci_no_follower_shows_a_write_that_its_leader_has_not_applied() {
     let trio = Trio::start(&[]);
     let (held, mut writer) = (HeldApply::of(trio.leader()), trio.leader().connect());
     send(&mut writer, "SET k second");
@@ -167,6 +170,7 @@ fn no_follower_shows_a_write_that_its_leader_has_not_applied() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_lags_sends_reads_to_the_leader_until_it_has_caught_up() {
     for flags in [&[][..], PLAIN] {
         let trio = Trio::start(flags);
@@ -184,7 +188,8 @@ fn a_follower_that_lags_sends_reads_to_the_leader_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_follower_leaves_keys_and_fields_that_are_due_to_the_leader() {
+#[ignore = "ci"]
+fn ci_a_follower_leaves_keys_and_fields_that_are_due_to_the_leader() {
     let trio = Trio::start(&ONE_MINUTE_STALE);
     let client = &mut reader(trio.follower(1));
     let mut writer = trio.leader().connect();
@@ -200,7 +205,8 @@ fn a_follower_leaves_keys_and_fields_that_are_due_to_the_leader() {
 }
 
 #[test]
-fn with_a_staleness_bound_a_follower_answers_without_its_leader_until_the_bound_has_passed() {
+#[ignore = "ci"]
+fn ci_with_a_staleness_bound_a_follower_answers_without_its_leader_until_the_bound_has_passed() {
     let mut trio = Trio::start(&["--replica-read-staleness-max", "8000"]);
     let client = &mut reader(trio.follower(1));
     check(client, "GET k", &["first"]);
@@ -213,6 +219,7 @@ fn with_a_staleness_bound_a_follower_answers_without_its_leader_until_the_bound_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_plain_connection_reads_its_own_writes_at_a_follower() {
     for flags in [PLAIN, &[PLAIN, &ONE_MINUTE_STALE].concat()] {
         let trio = Trio::start(flags);
@@ -231,6 +238,7 @@ fn a_plain_connection_reads_its_own_writes_at_a_follower() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_at_a_replica_see_all_of_a_transaction_or_none_of_it() {
     let trio = Trio::start(PLAIN);
     let (mut writer, client) = (trio.leader().connect(), &mut reader(trio.follower(1)));
@@ -254,6 +262,7 @@ fn reads_at_a_replica_see_all_of_a_transaction_or_none_of_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_at_replicas_follow_a_slot_to_its_new_group() {
     // A move is given up when its slot has been frozen for a third of the park time, which a busy machine may need.
     let cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "3", "--park-ms-max", "30000"], PLAIN].concat());
@@ -285,7 +294,8 @@ fn reads_at_replicas_follow_a_slot_to_its_new_group() {
 }
 
 #[test]
-fn followers_answer_no_reads_until_the_last_node_is_upgraded() {
+#[ignore = "ci"]
+fn ci_followers_answer_no_reads_until_the_last_node_is_upgraded() {
     let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--groups", "1"]].concat());
     let builds = [Build::Current, Build::Current, Build::Release01];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
@@ -305,7 +315,8 @@ fn ask_slots(connection: &mut Connection) -> Reply {
 }
 
 #[test]
-fn cluster_slots_lists_followers_to_readonly_connections_only() {
+#[ignore = "ci"]
+fn ci_cluster_slots_lists_followers_to_readonly_connections_only() {
     let trio = Trio::start(&[]);
     let ports = |connection: &mut Connection| -> Vec<String> {
         ask_slots(connection).items()[0].items()[2..].iter().map(|node| node.items()[1].text()).collect()
@@ -317,7 +328,8 @@ fn cluster_slots_lists_followers_to_readonly_connections_only() {
 }
 
 #[test]
-fn keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
+#[ignore = "ci"]
+fn ci_keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
     let trio = Trio::start(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lfu"]);
     let (client, frequency) =
         (&mut reader(trio.follower(1)), || say(trio.leader(), "OBJECT FREQ k").parse::<u32>().unwrap());
@@ -330,7 +342,8 @@ fn keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
 }
 
 #[test]
-fn listed_replicas_answer_every_read_without_readonly_unless_it_follows_a_redirected_write() {
+#[ignore = "ci"]
+fn ci_listed_replicas_answer_every_read_without_readonly_unless_it_follows_a_redirected_write() {
     let trio = Trio::start(&["--cluster-list-replicas", "yes"]);
     let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
     let mut client = follower.connect();

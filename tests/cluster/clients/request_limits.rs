@@ -89,7 +89,8 @@ fn a_node_that_waits_for_its_cluster_has_the_same_limits_before_auth() {
 }
 
 #[test]
-fn a_key_or_command_that_is_too_large_is_refused_when_announced_and_not_buffered() {
+#[ignore = "ci"]
+fn ci_a_key_or_command_that_is_too_large_is_refused_when_announced_and_not_buffered() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let (mut connection, before) = (node.connect(), peak_memory_mib(node));

@@ -40,6 +40,7 @@ fn fill(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_a_move_new_scans_are_complete_and_an_older_one_is_refused() {
     let cluster = Cluster::start(3, &[]);
     let keys = fill(&cluster);
@@ -66,7 +67,8 @@ fn after_a_move_new_scans_are_complete_and_an_older_one_is_refused() {
 }
 
 #[test]
-fn a_scan_of_many_groups_goes_on_after_a_restart() {
+#[ignore = "ci"]
+fn ci_a_scan_of_many_groups_goes_on_after_a_restart() {
     let mut cluster = Cluster::start(1, &["--groups", "9"]);
     let keys = fill(&cluster);
     let (cursor, first) = scan(&cluster.nodes[0], 0.0).expect("begins");

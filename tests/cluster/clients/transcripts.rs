@@ -36,18 +36,21 @@ fn run_all(runner: Runner, port: u16, before_request: &dyn Fn()) {
 }
 
 #[test]
-fn a_node_answers_the_transcripts_as_the_command_table_does() {
+#[ignore = "ci"]
+fn ci_a_node_answers_the_transcripts_as_the_command_table_does() {
     let cluster = Cluster::start(1, &[]);
     run_all(Runner::Kvorum, cluster.nodes[0].port, &|| ());
 }
 
 #[test]
+#[ignore = "long"]
 fn an_arm_node_answers_the_transcripts() {
     let cluster = start_cluster(&[Build::Arm]);
     run_all(Runner::Kvorum, cluster.nodes[0].port, &|| ());
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_answers_the_transcripts_with_every_string_cold() {
     let Some(cluster) = start_cold(1, &["--storage", "memory"]) else { return };
     let (node, connection) = (&cluster.nodes[0], RefCell::new(cluster.nodes[0].connect()));

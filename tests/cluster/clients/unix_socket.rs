@@ -82,7 +82,8 @@ fn a_blocked_client_that_hangs_up_takes_no_element() {
 }
 
 #[test]
-fn the_file_is_replaced_after_a_crash_and_removed_at_a_stop_unless_it_is_anothers() {
+#[ignore = "ci"]
+fn ci_the_file_is_replaced_after_a_crash_and_removed_at_a_stop_unless_it_is_anothers() {
     let (mut cluster, path) = start(&[]);
     let node = &mut cluster.nodes[0];
     node.kill();

@@ -33,6 +33,7 @@ fn scan(cluster: &mut Cluster, options: &str, disturb: impl Fn(&mut Cluster, usi
 }
 
 #[test]
+#[ignore = "long"]
 fn clusterscan_and_slot_stats_cover_every_key_of_the_cluster_once() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     let tagged: BTreeSet<_> = (0..30).map(|number| format!("{{b}}{number}")).collect();
@@ -69,7 +70,8 @@ fn clusterscan_and_slot_stats_cover_every_key_of_the_cluster_once() {
 }
 
 #[test]
-fn in_plain_mode_client_filters_and_script_show_reach_the_other_nodes() {
+#[ignore = "ci"]
+fn ci_in_plain_mode_client_filters_and_script_show_reach_the_other_nodes() {
     let cluster = Cluster::start(2, &["--cluster-enabled", "no"]);
     let [victim, mut spared] = ["victim", "spared"].map(|name| {
         let mut connection = cluster.nodes[1].connect();

@@ -61,7 +61,8 @@ fn a_lone_node_on_all_addresses_announces_the_one_that_the_client_reached() {
 }
 
 #[test]
-fn a_cluster_that_announces_loopback_to_other_machines_says_so() {
+#[ignore = "ci"]
+fn ci_a_cluster_that_announces_loopback_to_other_machines_says_so() {
     let cluster = Cluster::start(2, &["--bind", "0.0.0.0"]);
     for node in &cluster.nodes {
         eventually(WAIT, || node.log(), || node.log().contains("announces 127.0.0.1, so their clients cannot follow"));
@@ -69,7 +70,8 @@ fn a_cluster_that_announces_loopback_to_other_machines_says_so() {
 }
 
 #[test]
-fn wildcards_of_both_families_and_overlapping_addresses_can_be_bound() {
+#[ignore = "ci"]
+fn ci_wildcards_of_both_families_and_overlapping_addresses_can_be_bound() {
     if TcpListener::bind("[::1]:0").is_err() {
         return skip("IPv6 on the loopback interface");
     }
@@ -104,7 +106,8 @@ async fn map_port(outer: u16, inner: SocketAddr) -> io::Result<()> {
 }
 
 #[test]
-fn nodes_with_equal_inner_ports_form_a_cluster_behind_a_port_mapping() {
+#[ignore = "ci"]
+fn ci_nodes_with_equal_inner_ports_form_a_cluster_behind_a_port_mapping() {
     let mappings = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let (mut cluster, inner) = (Cluster::prepare(3, &[]), free_ports(1)[0]);
     let mut client = cluster.client();

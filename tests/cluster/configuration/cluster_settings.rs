@@ -31,6 +31,7 @@ fn start_all(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn config_set_on_any_node_is_in_force_on_all_when_it_returns() {
     let cluster = Cluster::start(3, &[&AT_EASE[..], &["--lua-time-limit", "7000"]].concat());
     check_everywhere(&cluster, "lua-time-limit", "7000");
@@ -58,6 +59,7 @@ fn config_set_on_any_node_is_in_force_on_all_when_it_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_answers_with_the_clusters_values_from_its_first_reply() {
     let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
     start_all(&mut cluster);
@@ -80,6 +82,7 @@ fn a_restarted_node_answers_with_the_clusters_values_from_its_first_reply() {
 }
 
 #[test]
+#[ignore = "long"]
 fn without_a_quorum_nothing_changes_and_the_error_says_so() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     // The first node founded the meta group, so it leads and would keep an entry in its log.
@@ -96,6 +99,7 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flag_counts_at_founding_and_when_it_changes_but_not_when_it_is_repeated_absent_or_a_joiners() {
     let mut cluster = Cluster::prepare(3, &AT_EASE);
     add_flags(&mut cluster.nodes[2], &["--maxmemory", "1000"]);
@@ -129,7 +133,8 @@ fn a_flag_counts_at_founding_and_when_it_changes_but_not_when_it_is_repeated_abs
 }
 
 #[test]
-fn a_changed_flag_survives_a_crash_before_it_could_be_logged() {
+#[ignore = "ci"]
+fn ci_a_changed_flag_survives_a_crash_before_it_could_be_logged() {
     let mut cluster = Cluster::prepare(2, &AT_EASE);
     start_all(&mut cluster);
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -142,7 +147,8 @@ fn a_changed_flag_survives_a_crash_before_it_could_be_logged() {
 }
 
 #[test]
-fn a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
+#[ignore = "ci"]
+fn ci_a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
     let mut cluster = Cluster::prepare(1, &[]);
     let file = cluster.directory().join("kvorum.toml");
     fs::write(&file, "maxmemory = 1000\n").unwrap();
@@ -168,7 +174,8 @@ fn a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
 }
 
 #[test]
-fn below_level_2_settings_are_each_nodes_own_and_at_the_rise_the_meta_leaders_count() {
+#[ignore = "ci"]
+fn ci_below_level_2_settings_are_each_nodes_own_and_at_the_rise_the_meta_leaders_count() {
     let mut cluster = Cluster::prepare(3, &AT_EASE);
     let builds = [Build::Current, Build::Current, Build::Release01];
     add_flags(&mut cluster.nodes[0], &["--maxmemory", "1000"]);

@@ -29,6 +29,7 @@ fn bitnami_gives_its_files_as_include_flags() {
 }
 
 #[test]
+#[ignore = "long"]
 fn redis_ha_takes_writes_once_there_is_a_replica() {
     let mut others = Cluster::prepare(0, &[]);
     let text = "rename-command FLUSHALL \"\"\nmaxmemory 0\nmaxmemory-policy volatile-lru\nmin-replicas-max-lag 5\n\
@@ -54,7 +55,8 @@ fn redis_ha_takes_writes_once_there_is_a_replica() {
 }
 
 #[test]
-fn gitlab_and_awx_listen_on_a_unix_socket_alone() {
+#[ignore = "ci"]
+fn ci_gitlab_and_awx_listen_on_a_unix_socket_alone() {
     let directory = tempfile::tempdir().unwrap();
     let text = "port 0\nbind 127.0.0.1\nunixsocket redis.socket\nunixsocketperm 777\ntimeout 60\nlogfile \"\"\n\
                 save 900 1\nsave 300 10\nappendonly no\nrename-command KEYS \"\"\nio-threads 1\n\

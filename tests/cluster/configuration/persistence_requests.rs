@@ -9,7 +9,8 @@ const OFF: &str = "save \"\"\nappendonly no\n";
 const WAY_ROUND: &str = "start with a new data directory";
 
 #[test]
-fn a_node_in_memory_refuses_a_file_under_which_redis_would_keep_the_keys() {
+#[ignore = "ci"]
+fn ci_a_node_in_memory_refuses_a_file_under_which_redis_would_keep_the_keys() {
     let directory = tempfile::tempdir().unwrap();
     let (mut node, file) = node_with_file(directory.path(), OFF);
     node.start();
@@ -53,7 +54,8 @@ fn a_cluster_in_memory_refuses_flags_variables_and_commands_that_ask_for_persist
 }
 
 #[test]
-fn bgrewriteaof_takes_a_snapshot_that_covers_the_writes_before_it() {
+#[ignore = "ci"]
+fn ci_bgrewriteaof_takes_a_snapshot_that_covers_the_writes_before_it() {
     let mut cluster = Cluster::start(1, &["--groups", "2", "--cluster-enabled", "no"]);
     let (node, value) = (&mut cluster.nodes[0], "v".repeat(100_000));
     for round in 1..=2 {

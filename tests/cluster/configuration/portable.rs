@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, Node, skip};
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_on_the_portable_fallbacks_keeps_its_data_through_a_crash() {
     if !cfg!(debug_assertions) {
         return skip("a build with debug assertions, to switch to the fallbacks");

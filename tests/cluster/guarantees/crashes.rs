@@ -204,6 +204,7 @@ impl Trial {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_is_finished_or_undone_whoever_is_killed_at_whichever_step() {
     let mut trial = Trial::start(5);
     // The steps that wait, and the one at which the move is cancelled before.
@@ -245,6 +246,7 @@ fn a_move_is_finished_or_undone_whoever_is_killed_at_whichever_step() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_freeze_after_the_abort_and_a_discard_after_the_slot_came_back_do_nothing() {
     let trial = Trial::start(3);
     let Journey { key, slot, from, to } = trial.journey();
@@ -273,6 +275,7 @@ fn a_freeze_after_the_abort_and_a_discard_after_the_slot_came_back_do_nothing() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_is_cancelled_also_at_a_node_that_has_not_heard_of_it_yet() {
     let trial = Trial::start(3);
     let Journey { key, slot, from, to } = trial.journey();
@@ -297,6 +300,7 @@ fn a_move_is_cancelled_also_at_a_node_that_has_not_heard_of_it_yet() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_migration_is_cancelled_also_at_a_target_that_has_not_heard_of_it_yet() {
     let trial = Trial::start(3);
     trial.halt("begin");
@@ -322,6 +326,7 @@ fn a_migration_is_cancelled_also_at_a_target_that_has_not_heard_of_it_yet() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() {
     let trial = Trial::start(3);
     trial.order(&["PAUSE"]);
@@ -342,6 +347,7 @@ fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
     let mut trial = Trial::start(3);
     trial.order(&["PAUSE"]);
@@ -369,7 +375,8 @@ fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
 }
 
 #[test]
-fn requests_for_a_slot_that_moves_wait_however_large_they_are() {
+#[ignore = "ci"]
+fn ci_requests_for_a_slot_that_moves_wait_however_large_they_are() {
     let cluster = Cluster::prepare(3, &[&["--park-bytes-max", "64kb"], &AT_EASE[..]].concat());
     let mut trial = Trial { cluster, stop: Stop(Arc::default()), clients: Vec::new() };
     (0..3).for_each(|node| trial.start_node(node));
@@ -418,6 +425,7 @@ fn a_node_that_is_forgotten_as_it_was_to_get_a_vote_gets_none() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_joins_and_leaves_whoever_is_killed_at_whichever_step() {
     let of_replica = ["place", "learner", "voters", "joint", "departed", "slots"];
     let mut trial = Trial::start(3);
@@ -442,6 +450,7 @@ fn a_node_joins_and_leaves_whoever_is_killed_at_whichever_step() {
 
 /// The group has four voters then.
 #[test]
+#[ignore = "long"]
 fn a_node_is_replaced_whoever_is_killed_as_it_is_to_hand_over_to_its_successor() {
     let mut trial = Trial::start(3);
     let address = |trial: &Trial, node: usize| trial.cluster.nodes[node].address().to_string();

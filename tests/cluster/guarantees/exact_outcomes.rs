@@ -50,6 +50,7 @@ fn counter(node: &Node, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_kind_of_write_happens_once_and_gets_its_reply() {
     let (cluster, mut client) = start();
     let large = "x".repeat(1 << 20);
@@ -81,7 +82,8 @@ fn each_kind_of_write_happens_once_and_gets_its_reply() {
 }
 
 #[test]
-fn the_message_of_a_recovered_transaction_is_delivered_once() {
+#[ignore = "ci"]
+fn ci_the_message_of_a_recovered_transaction_is_delivered_once() {
     let (cluster, mut client) = start();
     let mut subscribers = [ORIGIN, 2].map(|node| subscriber(&cluster.nodes[node], "subscribe", "c"));
     lose_reply(&cluster, &mut client, "MULTI ; INCR n ; PUBLISH c first ; EXEC", |client| {
@@ -95,7 +97,8 @@ fn the_message_of_a_recovered_transaction_is_delivered_once() {
 }
 
 #[test]
-fn a_reply_that_is_too_large_to_keep_closes_the_connection_and_is_counted() {
+#[ignore = "ci"]
+fn ci_a_reply_that_is_too_large_to_keep_closes_the_connection_and_is_counted() {
     let (cluster, mut client) = start();
     check(&mut client, &format!("RPUSH q {} b", "x".repeat(5 << 20)), &["2"]);
     lose_reply(&cluster, &mut client, "INCR n ; LPOP q", |client| {

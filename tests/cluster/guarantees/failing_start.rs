@@ -86,6 +86,7 @@ fn prepare(count: usize, flags: &[&str]) -> Option<(Cluster, Shim)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_node_whose_first_start_fails_at_any_operation_starts_the_next_time() {
     let Some((mut cluster, shim)) = prepare(1, &["--groups", "1"]) else { return };
     for fault in [Fault::Error, Fault::PowerLoss] {
@@ -127,6 +128,7 @@ fn check_keys(cluster: &Cluster, when: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_whose_restart_fails_at_any_operation_has_everything_the_next_time() {
     let Some((mut cluster, shim)) = prepare(1, &["--groups", "1"]) else { return };
     cluster.nodes[0].start();
@@ -163,6 +165,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// It becomes a new member, which takes several files' replacement (`bootstrap/power_loss.rs`).
 #[test]
+#[ignore = "long"]
 fn a_node_that_lost_power_and_whose_way_back_fails_at_any_operation_is_one_member_in_the_end() {
     let Some((mut cluster, shim)) = prepare(3, &["--groups", "1", "--appendfsync", "everysec"]) else { return };
     cluster.nodes.iter_mut().for_each(Node::start);

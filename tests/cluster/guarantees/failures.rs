@@ -9,6 +9,7 @@ use crate::harness::writers::{Written, check_nothing_lost, wait_for_writes, writ
 use crate::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually, eventually_with_backoff};
 
 #[test]
+#[ignore = "long"]
 fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -38,6 +39,7 @@ fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_killed_leader_is_replaced_when_its_lease_is_over_and_not_a_random_time_later() {
     let timers = ["--election-timeout-min-ms", "4000", "--election-timeout-max-ms", "4001"];
     let mut cluster = Cluster::start(3, &[&timers[..], &["--latency-monitor-threshold", "100"]].concat());
@@ -69,6 +71,7 @@ fn a_killed_leader_is_replaced_when_its_lease_is_over_and_not_a_random_time_late
 }
 
 #[test]
+#[ignore = "long"]
 fn a_stopped_leader_hands_over_and_exits_with_0() {
     let mut cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -97,7 +100,8 @@ fn a_stopped_leader_hands_over_and_exits_with_0() {
 }
 
 #[test]
-fn a_stopping_leader_redirects_its_clients_and_closes_quiet_connections() {
+#[ignore = "ci"]
+fn ci_a_stopping_leader_redirects_its_clients_and_closes_quiet_connections() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("k");
     let mut connection = cluster.nodes[leader].connect();
@@ -125,7 +129,8 @@ fn a_stopping_leader_redirects_its_clients_and_closes_quiet_connections() {
 }
 
 #[test]
-fn parked_requests_are_bounded_in_bytes_once_a_hand_over_would_be_over() {
+#[ignore = "ci"]
+fn ci_parked_requests_are_bounded_in_bytes_once_a_hand_over_would_be_over() {
     let mut cluster = Cluster::start(3, &["--park-bytes-max", "64kb", "--park-ms-max", "8000"]);
     let leader = cluster.leader_of("k");
     [leader, (leader + 1) % 3].into_iter().for_each(|node| cluster.nodes[node].kill());
@@ -173,6 +178,7 @@ fn a_client_that_reads_nothing_does_not_hold_a_stop_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_paused_past_its_lease_serves_no_stale_read_when_it_wakes() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
@@ -207,6 +213,7 @@ fn a_leader_paused_past_its_lease_serves_no_stale_read_when_it_wakes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn without_a_quorum_a_node_claims_no_leadership_and_after_a_restart_no_number_of_keys() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.client().call(&["SET", "k", "v"]).expect("answers");
@@ -233,6 +240,7 @@ fn without_a_quorum_a_node_claims_no_leadership_and_after_a_restart_no_number_of
 }
 
 #[test]
+#[ignore = "long"]
 fn a_wiped_node_joins_as_a_new_replica_and_never_founds_a_second_cluster() {
     let mut cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
@@ -296,6 +304,7 @@ fn a_wiped_node_joins_as_a_new_replica_and_never_founds_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn snapshots_bring_back_restarted_and_new_replicas_after_the_log_was_purged() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "1mb", "--log-segment-bytes", "1mb"]);
     let leader = cluster.leader_of("{s}");

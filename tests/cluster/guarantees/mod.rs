@@ -10,5 +10,6 @@ mod failing_sync;
 mod failures;
 mod power_loss;
 mod processors;
+mod promises;
 mod redisraft;
 mod slowness;

@@ -66,6 +66,7 @@ fn accept_loss(node: &Node, yes: bool) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_may_have_lost_writes_joins_anew_and_counts_again() {
     let mut cluster = start(3);
     let before = cluster.nodes[0].ask(&["CLUSTER", "MYID"]).text();
@@ -100,6 +101,7 @@ fn a_node_that_may_have_lost_writes_joins_anew_and_counts_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn when_a_quorum_lost_power_nothing_is_served_until_the_operator_accepts() {
     let mut cluster = start(3);
     cluster.nodes.iter_mut().for_each(lose_power);
@@ -126,6 +128,7 @@ fn when_a_quorum_lost_power_nothing_is_served_until_the_operator_accepts() {
 
 /// § Two nodes lose their last writes and go on; the third still has those, in a snapshot. It must not pass over what was written in their place.
 #[test]
+#[ignore = "long"]
 fn a_node_that_has_what_the_others_have_given_up_stops_and_says_what_to_do() {
     let mut cluster = start_with(3, &["--groups", "1", "--log-bytes-max", "1mb", "--log-segment-bytes", "1mb"]);
     let copy = |from: &Path, to: &Path| {
@@ -163,6 +166,7 @@ fn a_node_that_has_what_the_others_have_given_up_stops_and_says_what_to_do() {
 
 /// The others have a meta group that could take it in, and no quorum of what it holds.
 #[test]
+#[ignore = "long"]
 fn a_node_keeps_what_no_quorum_of_the_others_has_until_the_operator_accepts() {
     for replicas in ["1", "2"] {
         let mut cluster = start_with(3, &["--replicas", replicas]);
@@ -185,7 +189,8 @@ fn a_node_keeps_what_no_quorum_of_the_others_has_until_the_operator_accepts() {
 }
 
 #[test]
-fn a_node_alone_comes_back_with_what_it_has() {
+#[ignore = "ci"]
+fn ci_a_node_alone_comes_back_with_what_it_has() {
     let mut cluster = start(1);
     lose_power(&mut cluster.nodes[0]);
     cluster.nodes[0].start();
@@ -196,6 +201,7 @@ fn a_node_alone_comes_back_with_what_it_has() {
 
 /// It had acknowledged what it lacks now, to a leader that is still the same.
 #[test]
+#[ignore = "long"]
 fn a_leader_that_went_on_brings_a_follower_that_has_lost_writes_up_to_date() {
     let mut cluster = Cluster::prepare(2, &["--appendfsync", "everysec", "--replicas", "2", "--groups", "1"]);
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
@@ -262,7 +268,8 @@ fn with_appendfsync_always_a_power_loss_of_the_only_node_takes_nothing_acknowled
 
 /// What docs/use/guarantees.md promises. A count has no holes: what is left is all up to some moment.
 #[test]
-fn with_appendfsync_everysec_a_power_loss_takes_about_the_last_second() {
+#[ignore = "ci"]
+fn ci_with_appendfsync_everysec_a_power_loss_takes_about_the_last_second() {
     // Several syncs are over by then, and one is due.
     let counts_for = Duration::from_millis(3_500);
     let Some((acknowledged, found)) = count_until_power_is_lost("everysec", counts_for) else { return };

@@ -40,6 +40,7 @@ const ARITHMETIC: [&str; 8] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn an_arm_node_agrees_with_two_others_through_moves_a_refill_and_swapped_directories() {
     let mut cluster = Cluster::prepare(3, &[&AT_EASE, PLAIN, &["--groups", "2"]].concat());
     let builds = [Build::Arm, Build::Current, Build::Current];

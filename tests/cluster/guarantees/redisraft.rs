@@ -99,6 +99,7 @@ fn end(stop: &AtomicBool, clients: Vec<JoinHandle<Told>>) -> Vec<Told> {
 
 /// Issues "infinite RPUSH" and "NOLEADER from a healthy leader": without any fault a command took effect again and again, or was refused.
 #[test]
+#[ignore = "long"]
 fn a_healthy_cluster_does_every_command_once_and_refuses_none() {
     let cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -116,6 +117,7 @@ fn a_healthy_cluster_does_every_command_once_and_refuses_none() {
 
 /// "Total data loss on failover": the new leader began with nothing.
 #[test]
+#[ignore = "long"]
 fn after_every_failover_all_data_is_there() {
     let mut cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
@@ -173,6 +175,7 @@ fn read_from_start(node: &Node, stop: &Arc<AtomicBool>, reads: &Arc<AtomicUsize>
 
 /// "Stale and empty reads": a leader that had not applied an entry of its own term yet answered from what it had.
 #[test]
+#[ignore = "long"]
 fn nodes_that_restart_together_serve_no_empty_or_stale_read() {
     let mut cluster = Cluster::start(3, &[]);
     for round in 0..3 {
@@ -196,7 +199,8 @@ fn nodes_that_restart_together_serve_no_empty_or_stale_read() {
 
 /// The same of a group with one voter: the snapshot ends with an entry of the leadership before, and nobody has to be asked for a lease.
 #[test]
-fn a_node_alone_that_restarts_serves_no_state_of_its_snapshot() {
+#[ignore = "ci"]
+fn ci_a_node_alone_that_restarts_serves_no_state_of_its_snapshot() {
     let mut cluster = Cluster::start(1, &["--log-bytes-max", "16mb", "--log-segment-bytes", "4mb"]);
     let filler = "x".repeat(64 << 10);
     let mut number = 0;
@@ -234,6 +238,7 @@ fn a_node_alone_that_restarts_serves_no_state_of_its_snapshot() {
 
 /// "Aborted writes that took effect": an error was answered for what then was committed.
 #[test]
+#[ignore = "long"]
 fn an_error_never_belongs_to_a_write_that_took_effect() {
     let cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -267,6 +272,7 @@ fn change_leaders(cluster: &Cluster) {
 
 /// Of commands over several keys, which no history of single ones can judge: done twice, each of these would answer something else.
 #[test]
+#[ignore = "long"]
 fn keys_are_renamed_and_copied_once_while_leaders_change() {
     let cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -307,6 +313,7 @@ fn rename_until(name: usize, mut client: ClusterClient, stop: &AtomicBool) -> us
 
 /// "Split brain": a membership change while nodes could not reach each other left two leaders.
 #[test]
+#[ignore = "long"]
 fn a_node_that_joins_while_the_leader_stands_still_splits_nothing() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let leader = cluster.leader_of("c0");
@@ -342,6 +349,7 @@ fn a_node_that_joins_while_the_leader_stands_still_splits_nothing() {
 
 /// "Unreadable snapshots" and "log and snapshot that do not meet": a crash while a snapshot was written, or between it and the purge.
 #[test]
+#[ignore = "long"]
 fn a_node_killed_while_it_writes_snapshots_comes_back_with_everything() {
     let flags = ["--groups", "1", "--log-bytes-max", "1mb", "--log-segment-bytes", "1mb"];
     let mut cluster = Cluster::start(1, &flags);

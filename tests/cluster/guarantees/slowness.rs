@@ -87,6 +87,7 @@ fn check_all_are_answered(nodes: &[&Node], meanwhile: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "long"]
 fn requests_behind_long_work_on_a_lone_node_are_answered_and_reads_go_on() {
     let Some(cluster) = start_with_failpoints(1, &["--read-mode", "read-index"]) else { return };
     let node = &cluster.nodes[0];
@@ -99,6 +100,7 @@ fn requests_behind_long_work_on_a_lone_node_are_answered_and_reads_go_on() {
 }
 
 #[test]
+#[ignore = "long"]
 fn requests_behind_long_work_are_answered_although_the_leadership_is_handed_over() {
     let Some(cluster) = start_with_failpoints(3, &PLAIN) else { return };
     let first = cluster.leader_of("k");
@@ -116,6 +118,7 @@ fn requests_behind_long_work_are_answered_although_the_leadership_is_handed_over
 }
 
 #[test]
+#[ignore = "long"]
 fn requests_wait_for_a_new_leader_that_has_much_to_apply() {
     let Some(mut cluster) = start_with_failpoints(3, &[&PLAIN[..], &["--park-ms-max", "4000"]].concat()) else {
         return;
@@ -158,16 +161,19 @@ fn check_reads_go_on(read_mode: &str, slow: &[usize]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_go_on_and_a_write_is_answered_while_both_followers_sync_slowly() {
     check_reads_go_on("lease", &[1, 2]);
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_without_a_lease_go_on_while_all_disks_sync_slowly() {
     check_reads_go_on("read-index", &[0, 1, 2]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_search_that_must_log_an_expiry_behind_long_work_is_answered() {
     let Some(cluster) = start_with_failpoints(1, &PLAIN) else { return };
     let (node, search) = (&cluster.nodes[0], "FT.SEARCH i * NOCONTENT");

@@ -35,6 +35,7 @@ fn assert_near_limit(connection: &mut Connection, context: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_pipeline_of_amplifying_writes_gets_oom_once_the_limit_is_reached() {
     let cluster = start(1, "noeviction");
     let mut connection = cluster.nodes[0].connect();
@@ -65,6 +66,7 @@ fn a_pipeline_of_amplifying_writes_gets_oom_once_the_limit_is_reached() {
 }
 
 #[test]
+#[ignore = "long"]
 fn wildcard_paths_and_new_pages_of_filters_get_oom_once_the_limit_is_reached() {
     let cluster = start(1, "noeviction");
     let mut connection = cluster.nodes[0].connect();
@@ -92,6 +94,7 @@ fn a_filter_that_could_never_fit_is_not_created() {
 }
 
 #[test]
+#[ignore = "long"]
 fn deferred_commands_run_once_and_in_order_at_any_node() {
     let cluster = start(3, "noeviction");
     for node in &cluster.nodes {

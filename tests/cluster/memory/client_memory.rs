@@ -55,6 +55,7 @@ fn wait_for_metric(node: &Node, line: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_do_not_read_a_forwarded_value_hold_no_copies_and_get_it_later() {
     let (cluster, leader, origin) = start(&[]);
     let nodes = [&cluster.nodes[leader], &cluster.nodes[origin]];
@@ -70,6 +71,7 @@ fn clients_that_do_not_read_a_forwarded_value_hold_no_copies_and_get_it_later() 
 }
 
 #[test]
+#[ignore = "long"]
 fn copied_replies_wait_at_the_limit_until_clients_that_do_not_read_are_closed() {
     let (cluster, leader, origin) = start(&["--maxmemory-clients", "40mb"]);
     let nodes = [&cluster.nodes[leader], &cluster.nodes[origin]];
@@ -90,6 +92,7 @@ fn copied_replies_wait_at_the_limit_until_clients_that_do_not_read_are_closed() 
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_read_get_replies_larger_than_the_limit_and_their_writes_happen_once() {
     let (cluster, leader, origin) = start(&["--maxmemory-clients", "1mb"]);
     let value = store(&cluster.nodes[origin], "k", 6);
@@ -114,7 +117,8 @@ fn clients_that_read_get_replies_larger_than_the_limit_and_their_writes_happen_o
 }
 
 #[test]
-fn every_kind_of_buffer_counts_and_no_evict_protects_a_client() {
+#[ignore = "ci"]
+fn ci_every_kind_of_buffer_counts_and_no_evict_protects_a_client() {
     let cluster = Cluster::start(1, &["--maxmemory", "100mb"]);
     let (node, admin) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
     let value = store(node, "k", 12);
@@ -138,6 +142,7 @@ fn every_kind_of_buffer_counts_and_no_evict_protects_a_client() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_evicts_the_clients_of_other_nodes_unless_they_have_set_no_evict() {
     let (cluster, leader, origin) = start(&["--maxmemory-clients", "4mb"]);
     let origin = &cluster.nodes[origin];
@@ -149,6 +154,7 @@ fn a_leader_evicts_the_clients_of_other_nodes_unless_they_have_set_no_evict() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_client_may_send_its_whole_pipeline_before_it_reads() {
     let (cluster, leader, origin) = start(&["--maxmemory-clients", "16mb"]);
     let value = store(&cluster.nodes[leader], "k", 12);
@@ -159,6 +165,7 @@ fn a_client_may_send_its_whole_pipeline_before_it_reads() {
 }
 
 #[test]
+#[ignore = "long"]
 fn long_replies_of_several_leaders_keep_their_order_and_the_clients_watches() {
     let cluster = Cluster::start(3, &[&PLAIN[..], &["--groups", "3"]].concat());
     let keys = ["a", "b", "c", "d", "e", "f"];
@@ -177,7 +184,8 @@ fn long_replies_of_several_leaders_keep_their_order_and_the_clients_watches() {
 }
 
 #[test]
-fn a_leader_that_stops_completes_the_replies_that_it_has_begun() {
+#[ignore = "ci"]
+fn ci_a_leader_that_stops_completes_the_replies_that_it_has_begun() {
     let (mut cluster, leader, origin) = start(&[]);
     let value = store(&cluster.nodes[leader], "k", 12);
     let client = &mut send(&cluster.nodes[origin], "GET k\r\n");
@@ -188,6 +196,7 @@ fn a_leader_that_stops_completes_the_replies_that_it_has_begun() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_replies_pass_between_nodes_of_peer_protocols_7_and_8() {
     let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--groups", "3"]].concat());
     cluster.nodes[0].set_environment("_KVORUM_LEVEL", "2");
@@ -203,6 +212,7 @@ fn large_replies_pass_between_nodes_of_peer_protocols_7_and_8() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_forwarded_transaction_of_a_million_writes_is_answered() {
     const COUNT: usize = 1_000_000;
     let (cluster, leader, origin) = start(&[]);
@@ -216,7 +226,8 @@ fn a_forwarded_transaction_of_a_million_writes_is_answered() {
 }
 
 #[test]
-fn clients_whose_whole_pipelines_exceed_the_limit_take_turns() {
+#[ignore = "ci"]
+fn ci_clients_whose_whole_pipelines_exceed_the_limit_take_turns() {
     let cluster = Cluster::start(1, &["--maxmemory-clients", "4mb"]);
     let value = "x".repeat(10_000);
     let pipeline = encode(&["ECHO", &value]).repeat(8000);

@@ -8,6 +8,7 @@ use crate::harness::proxies::start_proxy;
 use crate::harness::{encode, eventually};
 
 #[test]
+#[ignore = "long"]
 fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
     let mut cluster = start(128, "volatile-lru");
     let (proxies, node) = ([(); 5].map(|()| start_proxy(&cluster, &[])), &mut cluster.nodes[0]);
@@ -29,6 +30,7 @@ fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_first_request_does_not_wait_until_the_half_sent_ones_around_it_are_closed() {
     let mut cluster = start(128, "allkeys-lru");
     let node = &mut cluster.nodes[0];
@@ -45,6 +47,7 @@ fn a_first_request_does_not_wait_until_the_half_sent_ones_around_it_are_closed()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_node_leaves_little_in_the_socket_of_a_client_that_does_not_read() {
     let mut cluster = start(128, "volatile-lru");
     let node = &mut cluster.nodes[0];
@@ -60,6 +63,7 @@ fn a_full_node_leaves_little_in_the_socket_of_a_client_that_does_not_read() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reply_of_integers_is_refused_if_it_has_no_room() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -72,6 +76,7 @@ fn a_reply_of_integers_is_refused_if_it_has_no_room() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_long_slow_log_fits_a_full_node() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];

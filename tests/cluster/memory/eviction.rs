@@ -123,6 +123,14 @@ fn assert_hot_keys_stay(cluster: &Cluster, options: &[&str], context: &str) {
 }
 
 #[test]
+fn a_full_cache_takes_every_write_and_its_replicas_evict_alike() {
+    let cluster = start(3, "allkeys-lru", &["--groups", "1"]);
+    write(&cluster, "key", 0..CAPACITY * 3 / 2, &[]);
+    assert_full(&cluster.nodes, LIMIT);
+}
+
+#[test]
+#[ignore = "long"]
 fn policies_that_rank_by_use_keep_the_keys_that_are_read() {
     let cluster = start(1, "noeviction", &[]);
     for ranking in ["lru", "lfu", "weighted"] {
@@ -138,6 +146,7 @@ fn policies_that_rank_by_use_keep_the_keys_that_are_read() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_policies_evict_only_keys_with_an_expiry_and_then_answer_oom() {
     let cluster = start(1, "noeviction", &["--groups", "3"]);
     for policy in ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl", "volatile-weighted"] {
@@ -163,6 +172,7 @@ fn volatile_ttl_evicts_the_keys_that_expire_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn noeviction_answers_oom_while_reads_and_deletes_go_on() {
     let cluster = start(3, "noeviction", &[]);
     let replies = try_write(&cluster, "key", 0..2 * CAPACITY, &[]);
@@ -183,6 +193,7 @@ fn noeviction_answers_oom_while_reads_and_deletes_go_on() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_room_from_all_groups() {
     let cluster = start(3, "allkeys-lru", &[]);
     write(&cluster, "key", 0..CAPACITY * 3 / 4, &[]);
@@ -234,6 +245,7 @@ fn growth_that_a_request_does_not_show_is_made_up_for() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lowered_limit_is_reached_with_and_without_writes_and_refuses_none() {
     let cluster = start(3, "allkeys-weighted", &[]);
     configure(&cluster, "maxmemory", "8mb");
@@ -246,6 +258,7 @@ fn a_lowered_limit_is_reached_with_and_without_writes_and_refuses_none() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_hash_tag_may_use_the_whole_limit_and_gives_it_up_to_another_group() {
     let cluster = start(3, "allkeys-weighted", &[]);
     let leader = cluster.leader_of("{a}");
@@ -261,6 +274,7 @@ fn a_hash_tag_may_use_the_whole_limit_and_gives_it_up_to_another_group() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_group_makes_room_on_a_node_that_holds_other_groups_than_its_leader() {
     let cluster = start(4, "allkeys-lfu", &["--replicas", "2"]);
     write(&cluster, "key", 0..4 * CAPACITY, &[]);
@@ -269,6 +283,7 @@ fn a_group_makes_room_on_a_node_that_holds_other_groups_than_its_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_leader_keeps_the_keys_that_were_read_at_the_old_one() {
     for policy in ["allkeys-weighted", "allkeys-lru", "allkeys-lfu"] {
         let mut cluster = start(3, policy, &["--groups", "1"]);
@@ -284,7 +299,8 @@ fn a_new_leader_keeps_the_keys_that_were_read_at_the_old_one() {
 }
 
 #[test]
-fn a_restarted_node_does_not_evict_its_hottest_keys_first() {
+#[ignore = "ci"]
+fn ci_a_restarted_node_does_not_evict_its_hottest_keys_first() {
     let mut cluster = start(1, "allkeys-lru", &[]);
     write(&cluster, "hot", HOT, &[]);
     await_next_second(&cluster);
@@ -300,6 +316,7 @@ fn a_restarted_node_does_not_evict_its_hottest_keys_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_stays_near_the_limit_while_it_catches_up() {
     let (limit, value) = (12 << 20, "v".repeat(8000));
     let mut cluster = start(3, "allkeys-lru", &[]);
@@ -358,6 +375,7 @@ fn nothing_is_evicted_below_the_feature_level_of_the_eviction_ops() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
     const DIMENSIONS: usize = 256;
     // Each vector is in its hash and in the index.

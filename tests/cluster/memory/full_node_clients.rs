@@ -56,6 +56,7 @@ fn start_proxy(cluster: &Cluster) -> Node {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_node_sends_the_replies_that_fit_and_refuses_the_others_without_a_change() {
     let mut cluster = start(256, "noeviction");
     let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
@@ -85,6 +86,7 @@ fn a_full_node_sends_the_replies_that_fit_and_refuses_the_others_without_a_chang
 }
 
 #[test]
+#[ignore = "long"]
 fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
     let cluster = start(128, "noeviction");
     let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
@@ -97,6 +99,7 @@ fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_refuses_connections_without_room_and_a_cache_evicts_for_them() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
@@ -127,6 +130,7 @@ fn a_full_store_refuses_connections_without_room_and_a_cache_evicts_for_them() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_sample_for_each_of_many_series_needs_little_memory() {
     let cluster = start(128, "noeviction");
     let (client, count) = (&mut connect(&cluster.nodes[0]), 20_000);
@@ -138,6 +142,7 @@ fn one_sample_for_each_of_many_series_needs_little_memory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_evicts_for_the_reply_of_a_transaction_that_writes() {
     let mut cluster = start(256, "volatile-lru");
     let node = &mut cluster.nodes[0];
@@ -149,6 +154,7 @@ fn a_full_cache_evicts_for_the_reply_of_a_transaction_that_writes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_committed_write_whose_reply_has_no_room_closes_its_connection() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -165,6 +171,7 @@ fn a_committed_write_whose_reply_has_no_room_closes_its_connection() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_takes_the_writes_of_hundreds_of_clients_and_evicts_for_a_large_one() {
     let mut cluster = start(256, "allkeys-lru");
     let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
@@ -184,6 +191,7 @@ fn a_full_cache_takes_the_writes_of_hundreds_of_clients_and_evicts_for_a_large_o
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_leader_makes_room_for_a_large_forwarded_request_or_refuses_it_unsent() {
     let mut cluster = start(128, "allkeys-lru");
     let (proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
@@ -197,6 +205,7 @@ fn a_full_leader_makes_room_for_a_large_forwarded_request_or_refuses_it_unsent()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_leader_refuses_a_large_call_that_an_earlier_release_has_not_announced() {
     let mut cluster =
         Cluster::prepare(1, &["--cluster-enabled", "no", "--storage", "memory", "--park-ms-max", "30000"]);
@@ -220,6 +229,7 @@ fn a_full_leader_refuses_a_large_call_that_an_earlier_release_has_not_announced(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_closes_stalled_clients_and_goes_on_writing() {
     let mut cluster = start(128, "volatile-lru");
     let node = &mut cluster.nodes[0];
@@ -244,6 +254,7 @@ fn a_full_cache_closes_stalled_clients_and_goes_on_writing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_client_cannot_pass_the_limit_by_a_transaction_a_pipeline_or_tracking() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -262,6 +273,7 @@ fn one_client_cannot_pass_the_limit_by_a_transaction_a_pipeline_or_tracking() {
 }
 
 #[test]
+#[ignore = "long"]
 fn scripts_and_their_cache_stay_within_a_full_nodes_limit() {
     let mut cluster = start(128, "allkeys-lru");
     let node = &mut cluster.nodes[0];

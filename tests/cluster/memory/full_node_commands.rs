@@ -15,6 +15,7 @@ fn store(client: &mut Connection, command: &str, count: usize, words_of: impl Fn
 }
 
 #[test]
+#[ignore = "long"]
 fn a_read_whose_scratch_cannot_fit_is_refused() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -39,6 +40,7 @@ fn a_read_whose_scratch_cannot_fit_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_geo_search_that_drops_places_on_its_way_keeps_the_same_ones_among_equals() {
     let cluster = start(128, "noeviction");
     let client = &mut connect(&cluster.nodes[0]);
@@ -51,6 +53,7 @@ fn a_geo_search_that_drops_places_on_its_way_keeps_the_same_ones_among_equals() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_lists_and_deletes_very_many_keys_at_once() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -66,6 +69,7 @@ fn a_full_store_lists_and_deletes_very_many_keys_at_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_read_that_is_split_among_groups_is_answered_or_refused_within_the_limit() {
     let mut cluster = start_limited(1, 128, &["--cluster-enabled", "no", "--storage", "memory", "--groups", "3"]);
     let node = &mut cluster.nodes[0];
@@ -81,6 +85,7 @@ fn a_read_that_is_split_among_groups_is_answered_or_refused_within_the_limit() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_evicts_for_many_values_in_the_first_request_of_a_connection() {
     let mut cluster = start(256, "allkeys-lru");
     let node = &mut cluster.nodes[0];

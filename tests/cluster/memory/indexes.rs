@@ -97,6 +97,7 @@ fn await_suspension(node: &Node) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_write_whose_index_entries_cannot_fit_is_refused() {
     for ulimit_count in cases([Some(1), Some(3), None]) {
         let mut cluster =
@@ -120,6 +121,7 @@ fn a_write_whose_index_entries_cannot_fit_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_value_that_is_moved_or_appended_counts_with_its_index_entries() {
     let mut cluster = in_cgroup(&[]);
     let (client, many) = (&mut connect(&cluster.nodes[0]), terms(0..700_000));
@@ -138,6 +140,7 @@ fn a_value_that_is_moved_or_appended_counts_with_its_index_entries() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_query_that_cannot_read_a_large_json_value_is_refused() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
@@ -150,6 +153,7 @@ fn a_query_that_cannot_read_a_large_json_value_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_document_that_cannot_be_indexed_suspends_its_index_until_it_is_deleted() {
     let numbers = format!("JSON.SET big $ [{}0]", "[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0],".repeat(100_000));
     for (policy, schema, write) in cases([
@@ -170,6 +174,7 @@ fn a_document_that_cannot_be_indexed_suspends_its_index_until_it_is_deleted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_index_that_cannot_fit_is_suspended_and_resumes_when_there_is_room() {
     for (has_cgroup, count) in cases([(true, 3400), (false, 6000)]) {
         let mut cluster = if has_cgroup { in_cgroup(&["--groups", "3"]) } else { under_ulimit(1, &[]) };
@@ -196,6 +201,7 @@ fn an_index_that_cannot_fit_is_suspended_and_resumes_when_there_is_room() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_restart() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
@@ -215,6 +221,7 @@ fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_
 }
 
 #[test]
+#[ignore = "long"]
 fn the_index_of_a_full_node_fits_again_at_a_restart() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
@@ -230,6 +237,7 @@ fn the_index_of_a_full_node_fits_again_at_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_evicts_for_a_new_index_and_keeps_it_while_its_documents_are_replaced() {
     let mut cluster = in_cgroup(&["--maxmemory-policy", "allkeys-lru"]);
     let client = &mut connect(&cluster.nodes[0]);
@@ -246,6 +254,7 @@ fn a_full_cache_evicts_for_a_new_index_and_keeps_it_while_its_documents_are_repl
 }
 
 #[test]
+#[ignore = "long"]
 fn a_vector_set_without_room_for_its_graph_is_scanned_until_there_is_room() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
@@ -268,6 +277,7 @@ fn a_vector_set_without_room_for_its_graph_is_scanned_until_there_is_room() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rows_and_cursors_that_cannot_fit_are_refused() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);

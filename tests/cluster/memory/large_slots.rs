@@ -30,6 +30,7 @@ fn begin_move(cluster: &Cluster) -> &'static str {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slot_that_does_not_fit_twice_stays_and_displaces_nothing() {
     for policy in ["allkeys-lru", "noeviction"] {
         let mut cluster = start(&["--maxmemory-policy", policy], 28_000, 4000);
@@ -43,6 +44,7 @@ fn a_slot_that_does_not_fit_twice_stays_and_displaces_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_evicts_for_an_arriving_slot() {
     let mut cluster = start(&["--maxmemory-policy", "volatile-lru"], 2800, 20_000);
     fill(&cluster.nodes[0]);
@@ -57,6 +59,7 @@ fn a_cache_evicts_for_an_arriving_slot() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_write_to_all_tables_of_a_moving_slot_ends_the_attempt_instead_of_the_node() {
     let mut cluster = start(&["--maxmemory-policy", "volatile-lru", "--move-rate-max", "1mb"], 280_000, 200);
     begin_move(&cluster);

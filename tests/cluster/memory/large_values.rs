@@ -7,6 +7,7 @@ use crate::harness::spilling::figure;
 use crate::harness::{LONG_WAIT, eventually};
 
 #[test]
+#[ignore = "long"]
 fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
     let mut cluster =
         start_limited(1, 128, &[PLAIN, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]].concat());

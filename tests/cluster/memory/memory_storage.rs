@@ -71,6 +71,7 @@ fn is_in_any_file(directory: &Path, text: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rolling_restart_keeps_every_key_and_none_reaches_the_disk() {
     let mut cluster = start(3, &[]);
     // More than the log keeps, so that new replicas need a snapshot.
@@ -100,6 +101,7 @@ fn a_rolling_restart_keeps_every_key_and_none_reaches_the_disk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_is_not_ready_until_it_votes() {
     let mut cluster = start(3, &[]);
     set_all(&cluster, "v");
@@ -123,6 +125,7 @@ fn a_restarted_node_is_not_ready_until_it_votes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_all_nodes_restart_the_cache_is_empty_and_keeps_its_settings() {
     for count in [1, 3] {
         let mut cluster = start(count, &[]);
@@ -140,6 +143,7 @@ fn after_all_nodes_restart_the_cache_is_empty_and_keeps_its_settings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_survivors_old_copy_is_not_used() {
     let mut cluster = start(3, &[]);
     set_all(&cluster, "old");
@@ -164,6 +168,7 @@ fn a_survivors_old_copy_is_not_used() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_one_replica_a_node_takes_only_its_own_keys_along() {
     let mut cluster = start(3, &["--replicas", "1"]);
     set_all(&cluster, "v");
@@ -191,6 +196,7 @@ fn with_one_replica_a_node_takes_only_its_own_keys_along() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_node_that_holds_up_a_reset_can_be_removed_from_three() {
     let mut cluster = start(3, &[]);
     set_all(&cluster, "v");
@@ -225,7 +231,8 @@ fn redis_words_choose_memory_and_a_node_that_joins_takes_it() {
 }
 
 #[test]
-fn a_cluster_on_disk_stays_on_disk() {
+#[ignore = "ci"]
+fn ci_a_cluster_on_disk_stays_on_disk() {
     let mut cluster = Cluster::start(1, &[]);
     ask(&cluster, &["SET", "k", "v"]);
     let other = start(1, &[]);
@@ -269,6 +276,7 @@ fn grow_to_three_voters(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
     let mut cluster = start(1, &["--groups", "1", "--log-bytes-max", "1mb"]);
     let (mut writer, is_done) = (cluster.client(), AtomicBool::new(false));
@@ -294,6 +302,7 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told() {
     const ROUND_COUNT: usize = 400;
     let mut cluster = start(1, &["--groups", "1"]);

@@ -34,6 +34,7 @@ fn items(prefix: &str, count: usize) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
     let mut cluster = start(&[false, false, true], &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -79,6 +80,7 @@ fn a_write_that_one_replica_cannot_hold_is_refused_on_every_way_in() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_without_maxmemory_fills_up_refuses_and_recovers_after_a_deletion() {
     let mut cluster = start(&[true], &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -93,6 +95,7 @@ fn a_node_without_maxmemory_fills_up_refuses_and_recovers_after_a_deletion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_node_refuses_large_requests_and_deliveries_that_add_up() {
     let mut cluster = start(&[true], &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -109,6 +112,7 @@ fn a_full_node_refuses_large_requests_and_deliveries_that_add_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn copies_count_although_they_share_memory_until_a_restart() {
     let cluster = start(&[true], &[]);
     let mut connection = cluster.nodes[0].connect();
@@ -121,6 +125,7 @@ fn copies_count_although_they_share_memory_until_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_string_larger_than_the_node_goes_through_a_snapshot() {
     let mut cluster = start(&[true], &["--log-bytes-max", "1mb"]);
     let mut connection = cluster.nodes[0].connect();
@@ -149,6 +154,7 @@ fn a_string_larger_than_the_node_goes_through_a_snapshot() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
     let cluster = start(&[false], &["--memory-limit", "200000000", "--maxmemory-policy", "allkeys-random"]);
     let mut connection = cluster.nodes[0].connect();
@@ -166,6 +172,7 @@ fn a_cache_evicts_for_a_write_that_needs_more_than_it_keeps() {
 }
 
 #[test]
+#[ignore = "long"]
 fn padded_replies_stay_within_the_limit_of_clients() {
     let cluster = start(&[true], &["--maxmemory-clients", "32mb"]);
     let mut connection = cluster.nodes[0].connect();
@@ -188,6 +195,7 @@ fn padded_replies_stay_within_the_limit_of_clients() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_makes_room_for_large_writes_and_scripts_on_its_smallest_node() {
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
     for (node, mib) in cluster.nodes.iter_mut().zip([400, 400, 160]) {

@@ -17,6 +17,7 @@ fn subscribe(client: &mut Connection, round: usize) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_refuses_to_await_or_watch_more_keys_than_fit() {
     let mut cluster = start(128, "noeviction");
     let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
@@ -32,6 +33,7 @@ fn a_full_store_refuses_to_await_or_watch_more_keys_than_fit() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_refuses_further_subscriptions_and_prefixes_and_serves_its_workers() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
@@ -46,6 +48,7 @@ fn a_full_store_refuses_further_subscriptions_and_prefixes_and_serves_its_worker
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_cache_evicts_for_a_wide_wait() {
     let mut cluster = start(128, "allkeys-lru");
     let node = &mut cluster.nodes[0];
@@ -56,6 +59,7 @@ fn a_full_cache_evicts_for_a_wide_wait() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_client_that_leaves_while_its_wait_needs_memory_makes_no_attempt() {
     let mut cluster = start(128, "allkeys-lru");
     let node = &mut cluster.nodes[0];
@@ -67,6 +71,7 @@ fn a_client_that_leaves_while_its_wait_needs_memory_makes_no_attempt() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_store_reaches_more_subscribers_of_a_proxy_than_it_can_count() {
     let mut cluster = start(128, "noeviction");
     let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);

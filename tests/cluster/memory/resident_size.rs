@@ -49,6 +49,7 @@ fn fill(connection: &mut Connection, numbers: Range<usize>, bytes: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_empty_node_with_three_groups_is_small() {
     let cluster = Cluster::start(3, &["--threads", "2"]);
     cluster.nodes.iter().for_each(|node| wait_until_below(node, 20 * MB));
@@ -56,6 +57,7 @@ fn an_empty_node_with_three_groups_is_small() {
 
 /// A cgroup stays charged for the returned parts of a huge page, which the node would take for free memory.
 #[test]
+#[ignore = "long"]
 fn a_node_splits_its_huge_pages_as_it_fills() {
     let cluster = Cluster::start(1, &["--storage", "memory", "--memory-limit", "256mb"]);
     let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
@@ -71,6 +73,7 @@ fn a_node_splits_its_huge_pages_as_it_fills() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_node_keeps_neither_flushed_keys_nor_its_log_in_memory() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &cluster.nodes[0];
@@ -82,6 +85,7 @@ fn an_idle_node_keeps_neither_flushed_keys_nor_its_log_in_memory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &cluster.nodes[0];
@@ -105,6 +109,7 @@ fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_clients_with_large_values_take_turns_in_memory() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &cluster.nodes[0];
@@ -125,6 +130,7 @@ fn many_clients_with_large_values_take_turns_in_memory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_stall_in_large_requests_do_not_block_others() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -169,6 +175,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn bulk_writes_to_one_key_leave_no_old_versions_behind() {
     let zadd = |first: usize| {
         let members = (first..first + 1000).map(|number| format!(" {} member:{number:016}", number * 7919 % 100_003));
@@ -178,12 +185,14 @@ fn bulk_writes_to_one_key_leave_no_old_versions_behind() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replaced_collections_are_freed_as_fast_as_they_are_made() {
     let fill = (0..2000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
     check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort STORE copy"))), 120 * MB);
 }
 
 #[test]
+#[ignore = "long"]
 fn sparse_bitmaps_stay_sparse_in_a_snapshot() {
     let mut cluster = Cluster::start(1, &["--threads", "2", "--log-bytes-max", "1mb"]);
     let mut connection = cluster.nodes[0].connect();
@@ -203,12 +212,14 @@ fn sparse_bitmaps_stay_sparse_in_a_snapshot() {
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_that_list_a_large_value_are_answered_a_few_at_a_time() {
     let fill = (0..1000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
     check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort"))), 150 * MB);
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
     let cluster = Cluster::start(1, &["--threads", "2", "--client-output-limit", "8mb"]);
     let (node, element) = (&cluster.nodes[0], value(0, 2 << 20));
@@ -223,6 +234,7 @@ fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
     let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no", "--log-segment-bytes", "16mb"]);
     let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());
@@ -236,6 +248,7 @@ fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_start_looks_for_memberships_without_loading_the_entries_between() {
     let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no"]);
     let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());

@@ -50,6 +50,7 @@ fn needed_mib(node: &mut Node) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn under_a_lower_limit_a_node_stays_alive_and_names_the_limit_that_it_needs() {
     let mut cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &mut cluster.nodes[0];
@@ -67,6 +68,7 @@ fn under_a_lower_limit_a_node_stays_alive_and_names_the_limit_that_it_needs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replay_closes_the_gaps_that_it_leaves() {
     let mut cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &mut cluster.nodes[0];
@@ -80,6 +82,7 @@ fn a_replay_closes_the_gaps_that_it_leaves() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_start_reads_neither_a_whole_segment_nor_a_large_entry_into_memory() {
     let mut cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &mut cluster.nodes[0];
@@ -93,6 +96,7 @@ fn a_start_reads_neither_a_whole_segment_nor_a_large_entry_into_memory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_was_away_waits_before_a_small_entry_with_a_large_result() {
     let mut cluster = Cluster::start(3, &["--threads", "2", "--groups", "1"]);
     let leader = cluster.leader_of("a");
@@ -111,6 +115,7 @@ fn a_follower_that_was_away_waits_before_a_small_entry_with_a_large_result() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_was_away_refuses_an_entry_that_it_cannot_hold() {
     let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
     let leader = cluster.leader_of("a");
@@ -123,6 +128,7 @@ fn a_follower_that_was_away_refuses_an_entry_that_it_cannot_hold() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_waits_before_an_entry_whose_ops_build_on_each_other_and_then_takes_a_snapshot() {
     let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
     let leader = cluster.leader_of("a");
@@ -151,6 +157,7 @@ fn check_takes_a_smaller_snapshot(leave: fn(&Node, &mut Node)) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
     check_takes_a_smaller_snapshot(|leader, follower| {
         follower.kill();
@@ -160,6 +167,7 @@ fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
     check_takes_a_smaller_snapshot(|leader, follower| {
         write(leader, "SET", "a", 0..600, 100_000);
@@ -194,6 +202,7 @@ const TWO_GROUPS: [&str; 4] = ["--threads", "2", "--groups", "2"];
 const TAGS: [&str; 2] = ["a", "b"];
 
 #[test]
+#[ignore = "long"]
 fn a_newer_snapshot_is_loaded_after_an_older_group_has_shrunk() {
     let mut cluster = Cluster::start(1, &[&TWO_GROUPS[..], &["--log-bytes-max", "60mb"]].concat());
     let node = &mut cluster.nodes[0];
@@ -209,6 +218,7 @@ fn a_newer_snapshot_is_loaded_after_an_older_group_has_shrunk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_group_that_has_given_its_room_to_another_takes_a_snapshot() {
     let mut cluster = start_limited(1, 160, &TWO_GROUPS);
     let node = &mut cluster.nodes[0];

@@ -50,6 +50,7 @@ fn check_values(node: &Node, keys: Range<usize>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
     let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
     let node = start(&mut cluster);
@@ -77,6 +78,7 @@ fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_scan_leaves_strings_cold_and_a_string_that_is_read_often_returns() {
     let mut cluster = prepare("1gb", &["--storage", "memory"]);
     let node = start(&mut cluster);
@@ -96,6 +98,7 @@ fn a_scan_leaves_strings_cold_and_a_string_that_is_read_often_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_evicts_at_half_of_spill_max_and_its_files_stay_within_it() {
     let mut cluster = prepare("256mb", &["--storage", "memory", "--maxmemory-policy", "allkeys-random"]);
     let node = start(&mut cluster);
@@ -114,6 +117,7 @@ fn push(node: &Node, list: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_evicts_no_cold_strings_for_data_that_cannot_spill() {
     let mut cluster = prepare("4gb", &["--storage", "memory", "--groups", "2", "--maxmemory-policy", "volatile-lru"]);
     let node = start(&mut cluster);
@@ -132,6 +136,7 @@ fn a_cache_evicts_no_cold_strings_for_data_that_cannot_spill() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slot_moves_although_it_is_larger_than_the_memory() {
     let mut cluster = prepare("2gb", &["--storage", "memory", "--groups", "2", "--maxmemory-policy", "allkeys-lru"]);
     let node = start(&mut cluster);
@@ -145,6 +150,7 @@ fn a_slot_moves_although_it_is_larger_than_the_memory() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
     let mut cluster = prepare("1gb", &["--log-bytes-max", "160mb"]);
     let file = cluster.directory().join("backup.rdb");
@@ -169,6 +175,7 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
     let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
     let Some(shim) = Shim::build(cluster.directory(), "shim") else { return };
@@ -193,6 +200,7 @@ fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
     let flags = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru"];
     let mut cluster = Cluster::prepare(3, &[PLAIN, &AT_EASE, &flags].concat());
@@ -217,6 +225,7 @@ fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
     let Some(mut cluster) = prepare_cold(3, &[PLAIN, &AT_EASE].concat()) else { return };
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
@@ -244,6 +253,7 @@ fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_directory_that_cannot_spill_is_refused_at_the_start() {
     let mut cluster = prepare("1gb", &[]);
     let Some(shim) = Shim::build(cluster.directory(), "shim") else { return };
@@ -260,6 +270,7 @@ fn a_directory_that_cannot_spill_is_refused_at_the_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn blind_commands_read_nothing_and_others_find_their_strings_in_any_database() {
     let Some(cluster) = start_cold(1, &[PLAIN, &["--storage", "memory"]].concat()) else { return };
     let (node, mut connection) = (&cluster.nodes[0], connect(&cluster.nodes[0]));

@@ -107,6 +107,7 @@ fn check_full_and_equal(nodes: &mut [Node]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_restarts_while_clients_write() {
     let (mut cluster, writer) = full_cache(3, &["--maxmemory", "60%"]);
     writer.during(VALUE_BYTES, || {
@@ -119,6 +120,7 @@ fn a_follower_restarts_while_clients_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_paused_follower_never_holds_two_copies() {
     let (mut cluster, writer) = full_cache(3, &["--maxmemory", "60%"]);
     writer.during(VALUE_BYTES, || {
@@ -131,6 +133,7 @@ fn a_paused_follower_never_holds_two_copies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn small_writes_succeed_while_a_follower_refills() {
     let (mut cluster, writer) = full_cache(3, &["--groups", "3"]);
     assert_eq!(cluster.nodes[2].stop(), Some(0));
@@ -143,6 +146,7 @@ fn small_writes_succeed_while_a_follower_refills() {
 
 #[test]
 #[cfg(debug_assertions)]
+#[ignore = "long"]
 fn a_stalled_refill_is_abandoned_and_the_next_leader_completes_it() {
     let (mut cluster, writer) = full_cache(3, &[]);
     let (follower, halt) = (&cluster.nodes[2], failpoints_of(&cluster.nodes[2]).join("refill"));
@@ -165,12 +169,14 @@ fn a_stalled_refill_is_abandoned_and_the_next_leader_completes_it() {
 
 #[test]
 #[cfg(debug_assertions)]
+#[ignore = "long"]
 fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entries() {
     check_refill_outlasts_its_leader(20);
 }
 
 #[test]
 #[cfg(debug_assertions)]
+#[ignore = "long"]
 fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
     check_refill_outlasts_its_leader(0);
 }
@@ -230,6 +236,7 @@ fn check_refill_outlasts_its_leader(earlier_count: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_evicts_no_more_than_the_writes_beside_it() {
     let (mut cluster, writer) = full_cache(1, &["--groups", "3"]);
     let node = &cluster.nodes[0];
@@ -247,6 +254,7 @@ fn a_backup_evicts_no_more_than_the_writes_beside_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_that_is_not_read_is_abandoned() {
     let (mut cluster, writer) = full_cache(1, &[]);
     let (mut reader, mut head, mut file) = (cluster.nodes[0].connect(), String::new(), Vec::new());

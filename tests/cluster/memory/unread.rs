@@ -10,6 +10,7 @@ const WAIT_MAX: Duration = Duration::from_millis(1500);
 
 /// § What waits for them is made in parts, between which the others and the groups' heartbeats get their turn: no leader changes on a node that is well.
 #[test]
+#[ignore = "long"]
 fn clients_that_read_nothing_hold_up_nobody_else() {
     let cluster = Cluster::start(3, &[]);
     let node = &cluster.nodes[cluster.leader_of("{big}")];

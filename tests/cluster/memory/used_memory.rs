@@ -18,6 +18,7 @@ fn metric(node: &Node, name: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn used_memory_follows_the_data_on_every_replica_and_its_peak_stays() {
     let cluster = Cluster::start(3, &[&AT_EASE[..], &["--maxmemory", "100mb"]].concat());
     let (mut client, value) = (cluster.client(), "x".repeat(100_000));

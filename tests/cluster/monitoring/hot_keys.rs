@@ -65,6 +65,7 @@ fn largest_keys(node: &Node, credentials: Option<&str>, key_count: usize) -> Val
 }
 
 #[test]
+#[ignore = "long"]
 fn every_request_counts_once_whichever_server_or_proxy_takes_it() {
     let mut cluster = Cluster::start(3, &[&AT_EASE[..], PLAIN, &["--groups", "3"]].concat());
     let proxy = start_proxy(&cluster, &[]);
@@ -155,6 +156,7 @@ fn options_and_errors_are_those_of_redis() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_user_is_shown_only_the_keys_that_it_may_read() {
     let cluster = Cluster::start(3, &[&AT_EASE[..], &["--appendfsync", "no"]].concat());
     let (mut client, node) = (cluster.client(), &cluster.nodes[0]);

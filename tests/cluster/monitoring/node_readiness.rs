@@ -9,6 +9,7 @@ use crate::harness::queries::{wait_for_page, wait_node_ready};
 use crate::harness::{Cluster, Node, WAIT, eventually};
 
 #[test]
+#[ignore = "long"]
 fn a_node_is_not_ready_while_both_its_peers_are_paused() {
     let cluster = Cluster::start(3, &["--groups", "1"]);
     for distance_from_leader in [0, 1] {
@@ -24,6 +25,7 @@ fn a_node_is_not_ready_while_both_its_peers_are_paused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_must_first_hear_from_the_others() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.nodes.iter().for_each(wait_node_ready);
@@ -35,6 +37,7 @@ fn a_restarted_node_must_first_hear_from_the_others() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_becomes_ready_although_one_of_its_groups_has_no_quorum() {
     let mut cluster = Cluster::start(5, &[]);
     cluster.nodes.iter().for_each(wait_node_ready);
@@ -53,6 +56,7 @@ fn a_restarted_node_becomes_ready_although_one_of_its_groups_has_no_quorum() {
 
 #[test]
 #[cfg(debug_assertions)]
+#[ignore = "long"]
 fn a_node_that_has_lost_its_directory_is_not_ready_until_it_votes_in_every_group() {
     let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let halts = cluster.directory().to_owned();

@@ -19,6 +19,7 @@ fn find_program(name: &str) -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/status_page");
     let programs = find_program("node").zip(find_program("chromium"));
@@ -54,7 +55,8 @@ fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
 }
 
 #[test]
-fn the_reports_cover_all_nodes_and_hold_no_keys_or_secrets() {
+#[ignore = "ci"]
+fn ci_the_reports_cover_all_nodes_and_hold_no_keys_or_secrets() {
     let cluster = Cluster::start(3, &[]);
     let (mut client, key) = (cluster.client(), "secret-key");
     assert_eq!(client.call(&["SET", key, "secret-value"]).unwrap().text(), "OK");

@@ -55,6 +55,7 @@ fn restart_with(node: &mut Node, flags: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_that_were_each_started_alone_are_unready_until_the_advice_is_followed() {
     let mut cluster = start_apart(3);
     wait_for_reply(&cluster.nodes[0], "SET kept 1", "OK");
@@ -76,7 +77,8 @@ fn nodes_that_were_each_started_alone_are_unready_until_the_advice_is_followed()
 }
 
 #[test]
-fn a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
+#[ignore = "ci"]
+fn ci_a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
     let mut cluster = start_apart(2);
     let mut proxy = prepare_proxy(&cluster, &[]);
     proxy.start();
@@ -88,6 +90,7 @@ fn a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
     let cluster = Cluster::start(3, &[PLAIN, &AT_EASE, &["--maxmemory", "2mb"]].concat());
     let (node, value) = (&cluster.nodes[0], "v".repeat(50_000));
@@ -105,7 +108,8 @@ fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
 }
 
 #[test]
-fn a_store_at_its_capacity_is_critical_without_maxmemory() {
+#[ignore = "ci"]
+fn ci_a_store_at_its_capacity_is_critical_without_maxmemory() {
     let cluster = Cluster::start(1, &[PLAIN, &AT_EASE, &["--memory-limit", "128mb", "--threads", "2"]].concat());
     let (node, value) = (&cluster.nodes[0], "v".repeat(250_000));
     let (mut client, mut keys) = (connect(node), 0..10_000);

@@ -46,7 +46,8 @@ fn metric(scrape: &str, series: &str) -> f64 {
 }
 
 #[test]
-fn one_write_in_a_hundred_is_sampled_and_its_stages_add_up() {
+#[ignore = "ci"]
+fn ci_one_write_in_a_hundred_is_sampled_and_its_stages_add_up() {
     let cluster = Cluster::start(1, &["--storage", "memory"]);
     let node = &cluster.nodes[0];
     for (lines, expected) in [
@@ -91,6 +92,7 @@ fn write_until_spike(leader: &Node, event: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn slow_disks_show_as_peers_or_as_sync_and_forwarded_writes_count_at_the_leader() {
     let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--latency-monitor-threshold", "100"]].concat());
     let shims: Option<Vec<Shim>> = ["a", "b", "c"].iter().map(|name| Shim::build(cluster.directory(), name)).collect();

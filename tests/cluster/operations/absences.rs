@@ -11,6 +11,7 @@ use crate::harness::shim::Shim;
 use crate::harness::{Cluster, ClusterClient, LIMIT, Node, eventually, eventually_with_backoff};
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it_is_back() {
     let flags = [&["--node-down-after", "3"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(4, &flags);
@@ -38,6 +39,7 @@ fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it
 }
 
 #[test]
+#[ignore = "long"]
 fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_votes() {
     let flags = [&["--node-down-after", "3", "--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -58,7 +60,8 @@ fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_vot
 }
 
 #[test]
-fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
+#[ignore = "ci"]
+fn ci_a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
     let flags = [&["--node-down-after", "3", "--groups", "1", "--replicas", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(4, &flags);
     cluster.nodes[3].kill();
@@ -68,6 +71,7 @@ fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_one_that_is_there() {
     let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let voters = |cluster: &Cluster| BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true));
@@ -94,7 +98,8 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
 
 /// As when machines lose power: their connections are not reset.
 #[test]
-fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
+#[ignore = "ci"]
+fn ci_votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
     let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
@@ -112,7 +117,8 @@ fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
 }
 
 #[test]
-fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_one_that_is_there() {
+#[ignore = "ci"]
+fn ci_a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_one_that_is_there() {
     let cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, status, || status().contains("all well"));
@@ -136,6 +142,7 @@ fn start_with_disk_of(node: usize, cluster: &mut Cluster) -> Option<Shim> {
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
     let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let Some(shim) = start_with_disk_of(0, &mut cluster) else { return };
@@ -150,6 +157,7 @@ fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_learner_whose_disk_hangs_gets_no_vote() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -175,6 +183,7 @@ fn a_learner_whose_disk_hangs_gets_no_vote() {
 
 /// The leader leaves, and the next one has never had an answer of that voter.
 #[test]
+#[ignore = "long"]
 fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers() {
     let mut cluster = Cluster::prepare(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let Some(shim) = start_with_disk_of(3, &mut cluster) else { return };
@@ -190,6 +199,7 @@ fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers()
 }
 
 #[test]
+#[ignore = "long"]
 fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::prepare(3, &flags);
@@ -211,6 +221,7 @@ fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -239,7 +250,8 @@ fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
 
 /// As when it is removed just as it has been found again.
 #[test]
-fn a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
+#[ignore = "ci"]
+fn ci_a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
     // The stand-in for that member has no cluster key, so it speaks as release 0.1 does.
     let mut cluster = Cluster::prepare(2, &AT_EASE);
     cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_LEVEL", "1"));
@@ -251,7 +263,8 @@ fn a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
 }
 
 #[test]
-fn a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
+#[ignore = "ci"]
+fn ci_a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
     let mut cluster = Cluster::start(2, &AT_EASE);
     cluster.nodes[1].kill();
     // It could not ask a second time if it had believed the first answer.
@@ -260,7 +273,8 @@ fn a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
 }
 
 #[test]
-fn a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
+#[ignore = "ci"]
+fn ci_a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
     let mut cluster = Cluster::start(4, &[&["--groups", "1"], &AT_EASE[..]].concat());
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
@@ -272,6 +286,7 @@ fn a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     let mut cluster = Cluster::start(4, &AT_EASE);
     cluster.nodes[2].kill();
@@ -302,6 +317,7 @@ fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
 
 /// It knows none of the nodes that are there then.
 #[test]
+#[ignore = "long"]
 fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_or_told_that_it_was_removed() {
     let flags = [&["--groups", "1", "--node-down-after", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(5, &flags);
@@ -341,6 +357,7 @@ fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
     for replicas in ["1", "2"] {
         let mut cluster = Cluster::start(3, &[&["--replicas", replicas], &AT_EASE[..]].concat());

@@ -45,6 +45,7 @@ fn check_key(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_restarted_at_another_port_is_found_again_whatever_its_id() {
     let mut cluster = Cluster::start(3, &[]);
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
@@ -63,6 +64,7 @@ fn a_node_restarted_at_another_port_is_found_again_whatever_its_id() {
 
 /// As a pod that comes back elsewhere, and one that is announced by its name.
 #[test]
+#[ignore = "long"]
 fn a_node_restarted_at_another_ip_or_under_a_name_is_found_again_and_clients_are_sent_there() {
     let mut cluster = Cluster::start(3, &[]);
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
@@ -117,6 +119,7 @@ fn a_stranger_joins_at_the_address_of_a_node_that_is_away(cluster: &mut Cluster)
 
 /// Of the meta group's leader it hears by the one that it is told of.
 #[test]
+#[ignore = "long"]
 fn a_node_that_has_moved_finds_those_that_moved_while_it_was_away_by_the_address_of_one() {
     let mut cluster = Cluster::start(3, &[]);
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
@@ -141,6 +144,7 @@ fn a_node_that_has_moved_finds_those_that_moved_while_it_was_away_by_the_address
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_that_exchange_addresses_or_all_move_at_once_find_each_other() {
     let mut cluster = Cluster::start(3, &[]);
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
@@ -180,6 +184,7 @@ fn announces_anothers_address(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
     for (first, second) in [(0, 3), (3, 0)] {
         let mut cluster = Cluster::start(3, &[]);

@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::harness::{Cluster, ClusterClient, Connection, Node, eventually, skip};
 
 #[test]
-fn nodes_form_a_cluster_in_any_start_order() {
+#[ignore = "ci"]
+fn ci_nodes_form_a_cluster_in_any_start_order() {
     let mut cluster = Cluster::prepare(3, &[]);
     for index in [2, 0, 1] {
         cluster.nodes[index].start();
@@ -55,7 +56,8 @@ fn a_port_that_is_taken_is_noticed_before_the_node_is_a_member() {
 }
 
 #[test]
-fn a_node_that_was_started_alone_by_mistake_says_that_its_list_is_of_another_cluster() {
+#[ignore = "ci"]
+fn ci_a_node_that_was_started_alone_by_mistake_says_that_its_list_is_of_another_cluster() {
     let mut cluster = Cluster::start(1, &[]);
     let member = cluster.nodes[0].address();
     let stray = cluster.add(&[]);
@@ -75,7 +77,8 @@ fn a_node_that_was_started_alone_by_mistake_says_that_its_list_is_of_another_clu
 }
 
 #[test]
-fn a_node_killed_while_the_cluster_forms_does_not_spoil_it() {
+#[ignore = "ci"]
+fn ci_a_node_killed_while_the_cluster_forms_does_not_spoil_it() {
     let mut cluster = Cluster::prepare(3, &[]);
     for round in 0..3 {
         cluster.nodes.iter_mut().for_each(Node::start);
@@ -89,6 +92,7 @@ fn a_node_killed_while_the_cluster_forms_does_not_spoil_it() {
 
 /// The simulation's script `lost-founder` draws the moment, and how the node is lost.
 #[test]
+#[ignore = "long"]
 fn a_node_lost_for_good_just_as_it_founds_the_cluster_leaves_no_slot_without_a_leader() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -116,7 +120,8 @@ fn a_node_lost_for_good_just_as_it_founds_the_cluster_leaves_no_slot_without_a_l
 }
 
 #[test]
-fn nodes_started_with_different_settings_are_refused_with_both_values() {
+#[ignore = "ci"]
+fn ci_nodes_started_with_different_settings_are_refused_with_both_values() {
     let mut cluster = Cluster::prepare(3, &["--groups", "3"]);
     cluster.nodes[2].replace_flag("--groups", "5");
     let check_refused = |node: &mut Node| {
@@ -139,7 +144,8 @@ fn nodes_started_with_different_settings_are_refused_with_both_values() {
 }
 
 #[test]
-fn a_node_that_joins_with_another_group_count_is_refused_with_both_values() {
+#[ignore = "ci"]
+fn ci_a_node_that_joins_with_another_group_count_is_refused_with_both_values() {
     let mut cluster = Cluster::start(3, &["--groups", "3"]);
     cluster.nodes[0].kill();
     cluster.nodes[0].wipe();
@@ -151,6 +157,7 @@ fn a_node_that_joins_with_another_group_count_is_refused_with_both_values() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restart_needs_no_flag_but_the_ports() {
     let mut cluster = Cluster::prepare(3, &[]);
     let list: Vec<String> = cluster.ports().iter().map(|port| format!("localhost:{port}")).collect();
@@ -197,6 +204,7 @@ fn nodes_with_different_passwords_are_told_so_before_they_share_a_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_whose_list_or_password_is_not_the_clusters_is_told_so() {
     let mut cluster = Cluster::start(3, &[]);
     let ports = cluster.ports();
@@ -232,6 +240,7 @@ fn a_node_whose_list_or_password_is_not_the_clusters_is_told_so() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_clean_start_and_stop_log_no_warning() {
     let mut cluster = Cluster::start(3, &[]);
     for round in 0..2 {
@@ -264,6 +273,7 @@ fn own_address() -> Option<Ipv4Addr> {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_in_protected_mode_find_each_other_and_serve_nobody_else_elsewhere() {
     let Some(own) = own_address() else {
         return skip("an IPv4 address besides the loopback's");

@@ -29,6 +29,7 @@ fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHa
 }
 
 #[test]
+#[ignore = "long"]
 fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     let stop = Arc::new(AtomicBool::new(false));
@@ -91,6 +92,7 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
     let mut cluster = Cluster::start(1, &[]);
     let member = address(&cluster.nodes[0]);
@@ -120,6 +122,7 @@ fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_is_told_of() {
     let mut cluster = Cluster::prepare(3, &AT_EASE);
     cluster.nodes[0].replace_flag("--election-timeout-max-ms", "3000");
@@ -144,6 +147,7 @@ fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_i
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
     let cluster = Cluster::start(4, &AT_EASE);
     let all: Vec<&Node> = cluster.nodes.iter().collect();
@@ -183,6 +187,7 @@ fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() {
     let mut cluster = Cluster::start(1, &AT_EASE);
     let index = cluster.add(&AT_EASE);
@@ -240,6 +245,7 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_not_get() {
     let mut cluster = Cluster::start(1, &AT_EASE);
     let [fresh, copy] = [(); 2].map(|()| cluster.add(&AT_EASE));
@@ -267,6 +273,7 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 
 /// Whoever decides about members asks the leaders, which prove without a lease that they lead.
 #[test]
+#[ignore = "long"]
 fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_lost() {
     let mut cluster = Cluster::start(3, &[&["--node-down-after", "20"], &AT_EASE[..]].concat());
     cluster.nodes[2].kill();
@@ -284,6 +291,7 @@ fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_los
 }
 
 #[test]
+#[ignore = "long"]
 fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
     let flags = [&["--read-mode", "read-index", "--replicas", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(2, &flags);
@@ -301,6 +309,7 @@ fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
     let flags = [&["--groups", "1", "--replicas", "3", "--node-down-after", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(5, &flags);
@@ -329,6 +338,7 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
     let flags = [&["--node-down-after", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -358,6 +368,7 @@ fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_dies_as_it_gets_its_first_replica_holds_nobody_up_and_can_be_removed() {
     let flags = [&["--node-down-after", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -395,6 +406,7 @@ fn slot_counts(member: &Node) -> Option<Vec<u64>> {
 }
 
 #[test]
+#[ignore = "long"]
 fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
     let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
     cluster.wait_ready();
@@ -431,6 +443,7 @@ fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn slots_are_weighed_by_their_requests_also_by_the_next_meta_leader() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     cluster.wait_ready();
@@ -466,6 +479,7 @@ fn slots_are_weighed_by_their_requests_also_by_the_next_meta_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
     let mut cluster = Cluster::start(1, &AT_EASE);
     cluster.wait_ready();
@@ -483,6 +497,7 @@ fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
     let flags = [&["--replicas", "1", "--node-down-after", "2"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -512,6 +527,7 @@ fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
 
 /// RedisRaft's "split brain", as it can come about: a majority gives its group other voters while the leader, which knows nothing of it, is away.
 #[test]
+#[ignore = "long"]
 fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_reads() {
     let flags = [&["--groups", "1", "--replicas", "3", "--node-down-after", "2"], &AT_EASE[..]].concat();
     let cluster = Cluster::start(4, &flags);

@@ -31,6 +31,7 @@ fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHa
 }
 
 #[test]
+#[ignore = "long"]
 fn slots_move_back_and_forth_under_load_with_all_they_hold_and_clients_see_moved_at_most() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
@@ -75,6 +76,7 @@ fn slots_move_back_and_forth_under_load_with_all_they_hold_and_clients_see_moved
 }
 
 #[test]
+#[ignore = "long"]
 fn leaders_killed_while_slots_move_cost_no_key_and_no_error() {
     let mut cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -110,6 +112,7 @@ fn waiting(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_operators_move_overtakes_the_schedulers_and_no_other_operators() {
     let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
     let keys: Vec<String> = (0..80).map(|number| format!("k:{number}")).collect();
@@ -158,7 +161,8 @@ fn read_until(stream: &mut TcpStream, text: &str) -> String {
 }
 
 #[test]
-fn clients_that_asked_for_it_are_told_of_slots_that_move() {
+#[ignore = "ci"]
+fn ci_clients_that_asked_for_it_are_told_of_slots_that_move() {
     let cluster = Cluster::start(3, &[]);
     let key = MOVING_KEYS[0];
     let (slot, from) = place(&cluster, 0, key).expect("the node answers");
@@ -180,6 +184,7 @@ fn clients_that_asked_for_it_are_told_of_slots_that_move() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_key_that_is_read_while_its_slot_is_sent_arrives_with_that_time() {
     let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
     let mut client = cluster.client();
@@ -201,6 +206,7 @@ fn a_key_that_is_read_while_its_slot_is_sent_arrives_with_that_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slot_that_is_written_faster_than_moves_may_send_arrives() {
     let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
     let (mut client, value) = (cluster.client(), "x".repeat(100_000));

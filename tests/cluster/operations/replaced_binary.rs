@@ -8,7 +8,8 @@ use crate::harness::queries::{wait_for_info, wait_ready};
 use crate::harness::{Cluster, KVORUM};
 
 #[test]
-fn a_node_whose_binary_was_replaced_restarts_with_the_program_that_it_runs() {
+#[ignore = "ci"]
+fn ci_a_node_whose_binary_was_replaced_restarts_with_the_program_that_it_runs() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let [installed, unpacked] = ["kvorum", "kvorum.new"].map(|name| folder.path().canonicalize().unwrap().join(name));
     fs::hard_link(KVORUM, &installed).unwrap();

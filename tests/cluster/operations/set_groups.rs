@@ -28,6 +28,7 @@ fn meta_leader(cluster: &Cluster) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "long"]
 fn three_groups_become_one_and_three_again_under_load() {
     let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
     let (node, mut client) = (&cluster.nodes[1], cluster.client());
@@ -57,6 +58,7 @@ fn three_groups_become_one_and_three_again_under_load() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
     // Many groups, so that few slots have to move.
     let mut cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "12"]].concat());
@@ -96,6 +98,7 @@ fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_leads_several_new_groups_and_a_joiner_may_name_the_new_count() {
     let mut cluster = Cluster::start(1, &["--groups", "15"]);
     let told = set_groups(&cluster.nodes[0], "16");

@@ -31,6 +31,7 @@ fn start_named() -> Cluster {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rolling_restart_paced_by_readiness_shows_a_proxys_client_no_error_although_no_name_is_updated() {
     let mut cluster = start_named();
     let proxy = start_proxy(&cluster, &[]);

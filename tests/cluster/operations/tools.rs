@@ -56,6 +56,7 @@ impl<'a> Slots<'a> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -98,6 +99,7 @@ fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -114,6 +116,7 @@ fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -129,6 +132,7 @@ fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn what_cannot_be_done_with_slots_is_refused_as_redis_does_or_says_what_to_do_instead() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -169,6 +173,7 @@ fn what_cannot_be_done_with_slots_is_refused_as_redis_does_or_says_what_to_do_in
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_leads_no_group_is_given_no_slots() {
     let cluster = Cluster::start(3, &[&["--groups", "2"], &AT_EASE[..]].concat());
     let slots = Slots::new(&cluster, 2);
@@ -190,11 +195,13 @@ fn a_node_that_leads_no_group_is_given_no_slots() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_has_only_just_joined_is_given_slots_as_soon_as_it_leads_a_group() {
     check_given_slots_after_joining(&[]);
 }
 
 #[test]
+#[ignore = "long"]
 fn so_is_one_that_gets_no_new_group_but_another_nodes_leadership() {
     check_given_slots_after_joining(&["--groups", "6"]);
 }
@@ -250,6 +257,7 @@ fn block_of(key_slot: &str) -> (String, String) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_became_of_them() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -300,6 +308,7 @@ fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_bec
 }
 
 #[test]
+#[ignore = "long"]
 fn migrations_under_way_are_shown_and_cancelled() {
     let cluster = Cluster::start(3, &[&["--move-rate-max", "1mb"], &AT_EASE[..]].concat());
     let slots = Slots::new(&cluster, 3);
@@ -335,6 +344,7 @@ fn migrations_under_way_are_shown_and_cancelled() {
 }
 
 #[test]
+#[ignore = "long"]
 fn migrations_that_make_no_sense_are_refused() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);

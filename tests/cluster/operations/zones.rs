@@ -53,6 +53,7 @@ fn write_at(node: &Node, keys: &mut Vec<String>, round: usize) -> std::io::Resul
 }
 
 #[test]
+#[ignore = "long"]
 fn six_nodes_in_three_zones_serve_every_slot_while_any_one_zone_is_down() {
     let mut cluster = Cluster::prepare(6, &AT_EASE);
     for (node, zone) in cluster.nodes.iter_mut().zip(["a", "a", "b", "b", "c", "c"]) {
@@ -74,6 +75,7 @@ fn six_nodes_in_three_zones_serve_every_slot_while_any_one_zone_is_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_running_cluster_spreads_once_its_nodes_name_their_zones() {
     let mut cluster = Cluster::start(4, &[&AT_EASE[..], &["--groups", "1"]].concat());
     cluster.nodes.sort_by_key(|node| node.port);

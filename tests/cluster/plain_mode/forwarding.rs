@@ -18,6 +18,7 @@ fn wait_for_line(node: &Node, line: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--park-ms-max", "30000"]);
     for (round, node) in cluster.nodes.iter().enumerate() {
@@ -37,7 +38,8 @@ fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
 }
 
 #[test]
-fn each_command_of_a_forwarded_pipeline_is_checked_and_may_block() {
+#[ignore = "ci"]
+fn ci_each_command_of_a_forwarded_pipeline_is_checked_and_may_block() {
     let (cluster, _, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();
     assert_eq!(say(client, "ACL SETUSER app on >secret ~own:* +@all -del ; AUTH app secret"), "OK ; OK");
@@ -47,7 +49,8 @@ fn each_command_of_a_forwarded_pipeline_is_checked_and_may_block() {
 }
 
 #[test]
-fn large_values_pass_in_both_directions_and_reads_see_the_writes_before_them() {
+#[ignore = "ci"]
+fn ci_large_values_pass_in_both_directions_and_reads_see_the_writes_before_them() {
     let (cluster, _, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();
     let value = |letter: &str| letter.repeat(1_500_000);
@@ -69,7 +72,8 @@ fn large_values_pass_in_both_directions_and_reads_see_the_writes_before_them() {
 }
 
 #[test]
-fn transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
+#[ignore = "ci"]
+fn ci_transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
     let (cluster, leader, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();
     let replies = say(client, "MULTI ; SET a 1 ; CLIENT SETNAME me ; INCR b ; EXEC ; CLIENT GETNAME");
@@ -83,7 +87,8 @@ fn transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
 }
 
 #[test]
-fn a_watch_sees_the_writes_of_all_nodes_and_fails_after_a_failover() {
+#[ignore = "ci"]
+fn ci_a_watch_sees_the_writes_of_all_nodes_and_fails_after_a_failover() {
     let (mut cluster, leader, [origin, other]) = start();
     let client = &mut cluster.nodes[origin].connect();
     let exec = |client: &mut Connection| say(client, "MULTI ; INCR n ; EXEC").replace("OK ; QUEUED ; ", "");
@@ -108,7 +113,8 @@ fn a_watch_sees_the_writes_of_all_nodes_and_fails_after_a_failover() {
 }
 
 #[test]
-fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one_that_left() {
+#[ignore = "ci"]
+fn ci_waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one_that_left() {
     let (cluster, leader, [origin, other]) = start();
     let block = |node: usize, count: usize| {
         let mut client = cluster.nodes[node].connect();
@@ -155,12 +161,14 @@ fn check_order_of_messages(cluster: &Cluster, origin: usize, keys: &[String]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_plain_message_does_not_overtake_one_of_the_same_connections_forwarded_script() {
     let (cluster, _, [origin, _]) = start();
     check_order_of_messages(&cluster, origin, &["k".to_owned()]);
 }
 
 #[test]
+#[ignore = "long"]
 fn the_messages_of_one_connections_scripts_stay_in_order_across_leaders() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--park-ms-max", "30000"]);
     let keys: Vec<String> = (0..7).map(|number| format!("k{number}")).collect();
@@ -168,6 +176,7 @@ fn the_messages_of_one_connections_scripts_stay_in_order_across_leaders() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_pipeline_of_pops_beyond_the_output_limit_loses_no_element() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--client-output-limit", "1mb"]);
     let (client, element) = (&mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect(), "e".repeat(100_000));
@@ -177,6 +186,7 @@ fn a_pipeline_of_pops_beyond_the_output_limit_loses_no_element() {
 
 /// An EXEC right behind a swap often finds its buckets still busy, so the leader has to be asked twice.
 #[test]
+#[ignore = "long"]
 fn a_watch_outlasts_an_attempt_at_exec_that_has_to_be_repeated() {
     let cluster = Cluster::start(2, &[PLAIN, STEADY, &["--replicas", "1"]].concat());
     for places in [[0, 1], [1, 0]] {
@@ -193,7 +203,8 @@ fn a_watch_outlasts_an_attempt_at_exec_that_has_to_be_repeated() {
 }
 
 #[test]
-fn messages_of_commands_and_scripts_keep_their_order_in_transactions_and_pipelines() {
+#[ignore = "ci"]
+fn ci_messages_of_commands_and_scripts_keep_their_order_in_transactions_and_pipelines() {
     const WAYS: [&str; 3] =
         ["PUBLISH c #", "EVAL redis.call('publish','c',#) 0", "EVAL redis.call('publish','c',#) 1 k"];
     let cluster = Cluster::start(2, &[PLAIN, STEADY, &["--replicas", "1"]].concat());

@@ -129,11 +129,13 @@ fn one_node_answers_for_all_its_groups() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_answers_for_the_only_group() {
     check_all_keys_at_every_node(&start(3, 1, &[]));
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_answers_for_groups_of_which_it_has_no_replica() {
     check_all_keys_at_every_node(&start(3, 3, &["--replicas", "1"]));
 }
@@ -160,11 +162,13 @@ fn check_counts_under_churn(nodes: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_key_is_missed_or_counted_twice_while_slots_move_within_a_node() {
     check_counts_under_churn(1);
 }
 
 #[test]
+#[ignore = "long"]
 fn no_key_is_missed_or_counted_twice_while_slots_and_leaders_move() {
     check_counts_under_churn(3);
 }
@@ -189,11 +193,13 @@ fn check_flushes_under_churn(nodes: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flush_empties_each_key_once_while_slots_move_within_a_node() {
     check_flushes_under_churn(1);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flush_empties_each_key_once_while_slots_and_leaders_move() {
     check_flushes_under_churn(3);
 }
@@ -211,7 +217,8 @@ fn a_flush_outlives_a_crash() {
 }
 
 #[test]
-fn a_scan_goes_on_through_a_failover_and_info_answers_without_a_quorum() {
+#[ignore = "ci"]
+fn ci_a_scan_goes_on_through_a_failover_and_info_answers_without_a_quorum() {
     let mut cluster = start(3, 1, &[]);
     let keys = fill(&mut cluster.nodes[0].connect());
     let leader = leader(&cluster);
@@ -252,7 +259,8 @@ fn leader(cluster: &Cluster) -> usize {
 }
 
 #[test]
-fn wait_counts_the_replicas_of_a_forwarded_write() {
+#[ignore = "ci"]
+fn ci_wait_counts_the_replicas_of_a_forwarded_write() {
     let cluster = start(3, 1, &["--appendfsync", "no"]);
     let leader = leader(&cluster);
     let (client, absent) = (&mut cluster.nodes[(leader + 1) % 3].connect(), &cluster.nodes[(leader + 2) % 3]);
@@ -275,7 +283,8 @@ fn waitaof_works_in_cluster_mode_too() {
 }
 
 #[test]
-fn transactions_and_scripts_over_all_keys_work_through_a_node_that_does_not_lead() {
+#[ignore = "ci"]
+fn ci_transactions_and_scripts_over_all_keys_work_through_a_node_that_does_not_lead() {
     let cluster = start(3, 1, &[]);
     let client = &mut cluster.nodes[(leader(&cluster) + 1) % 3].connect();
     check(client, "MSET a 1 b 2 ; SWAPDB 0 1 ; DBSIZE ; SELECT 1 ; DEL b", &["OK", "OK", "0", "OK", "1"]);
@@ -289,7 +298,8 @@ fn transactions_and_scripts_over_all_keys_work_through_a_node_that_does_not_lead
 }
 
 #[test]
-fn commands_with_keys_of_several_groups_are_split_and_merged() {
+#[ignore = "ci"]
+fn ci_commands_with_keys_of_several_groups_are_split_and_merged() {
     let cluster = start(3, 3, &["--replicas", "1"]);
     let [a, b, c] = &key_of_each_group(&cluster, 3)[..] else { panic!("three groups") };
     for (node, protocol) in cluster.nodes.iter().zip([2, 3, 2]) {
@@ -310,7 +320,8 @@ fn commands_with_keys_of_several_groups_are_split_and_merged() {
 }
 
 #[test]
-fn json_mget_is_split_like_mget() {
+#[ignore = "ci"]
+fn ci_json_mget_is_split_like_mget() {
     let cluster = start(3, 3, &["--replicas", "1"]);
     let [a, b, c] = &key_of_each_group(&cluster, 3)[..] else { panic!("three groups") };
     // A part with this document is too long to be answered under the lock.
@@ -362,7 +373,8 @@ fn a_write_that_is_refused_in_part_says_so() {
 }
 
 #[test]
-fn a_part_whose_outcome_is_unknown_closes_the_connection() {
+#[ignore = "ci"]
+fn ci_a_part_whose_outcome_is_unknown_closes_the_connection() {
     let mut cluster = start(2, 2, &["--replicas", "1"]);
     let [a, b] = &key_of_each_group(&cluster, 2)[..] else { panic!("two groups") };
     let client = &mut cluster.nodes[0].connect();
@@ -378,7 +390,8 @@ fn a_part_whose_outcome_is_unknown_closes_the_connection() {
 }
 
 #[test]
-fn each_part_of_a_split_read_is_tracked() {
+#[ignore = "ci"]
+fn ci_each_part_of_a_split_read_is_tracked() {
     let cluster = start(3, 3, &[]);
     let keys = key_of_each_group(&cluster, 3);
     let (client, all) = (&mut cluster.nodes[0].connect(), keys.join(" "));
@@ -407,6 +420,7 @@ fn check_split_pipeline(client: &mut Connection, round: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn split_commands_happen_once_and_in_order_while_slots_and_leaders_move() {
     let cluster = start(3, 3, &[]);
     let mut clients: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
@@ -416,6 +430,7 @@ fn split_commands_happen_once_and_in_order_while_slots_and_leaders_move() {
 }
 
 #[test]
+#[ignore = "long"]
 fn split_commands_go_on_while_the_number_of_groups_changes() {
     let cluster = start(3, 1, &REPLICAS_FOR_MANY_MOVES.get());
     let pause = Duration::from_millis(ByLength { short: 40, long: 0 }.get());

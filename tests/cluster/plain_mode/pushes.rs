@@ -36,6 +36,7 @@ fn hand_over_to(node: &Node) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_confirmed_subscription_is_counted_and_reached_from_every_node() {
     let (cluster, _) = start(&[]);
     let mut publishers: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
@@ -53,7 +54,8 @@ fn a_confirmed_subscription_is_counted_and_reached_from_every_node() {
 }
 
 #[test]
-fn pubsub_sums_over_the_nodes_and_lists_each_name_once() {
+#[ignore = "ci"]
+fn ci_pubsub_sums_over_the_nodes_and_lists_each_name_once() {
     let (cluster, _) = start(&[]);
     let subscriptions = [
         (0, "subscribe", "a"),
@@ -76,6 +78,7 @@ fn pubsub_sums_over_the_nodes_and_lists_each_name_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transactions_and_scripts_count_the_subscribers_of_all_nodes() {
     let (cluster, [leader, one, other]) = start(&["--groups", "3"]);
     let mut listeners = [leader, one, other].map(|node| subscriber(&cluster.nodes[node], "subscribe", "c"));
@@ -95,6 +98,7 @@ fn transactions_and_scripts_count_the_subscribers_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn subscriptions_live_through_a_hand_over_and_a_killed_leader() {
     let (mut cluster, [first, second, origin]) = start(&[]);
     let listener = &mut subscriber(&cluster.nodes[origin], "subscribe", "c");
@@ -120,7 +124,8 @@ fn subscriptions_live_through_a_hand_over_and_a_killed_leader() {
 }
 
 #[test]
-fn a_paused_peer_holds_up_no_subscriber_and_learns_of_them_afterwards() {
+#[ignore = "ci"]
+fn ci_a_paused_peer_holds_up_no_subscriber_and_learns_of_them_afterwards() {
     let (cluster, [leader, origin, paused]) = start(&[]);
     cluster.nodes[paused].signal("STOP");
     cluster.nodes[paused].wait_stopped();
@@ -132,6 +137,7 @@ fn a_paused_peer_holds_up_no_subscriber_and_learns_of_them_afterwards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn notifications_reach_every_node_once_and_in_order_through_a_hand_over() {
     let (cluster, [_, heir, origin]) = start(&[LONG_LEASE, &["--notify-keyspace-events", "E$"]].concat());
     let mut listeners: Vec<_> =
@@ -151,6 +157,7 @@ fn notifications_reach_every_node_once_and_in_order_through_a_hand_over() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_forwarded_read_is_invalidated_before_a_write_at_its_node_is_answered() {
     let (cluster, [leader, origin, other]) = start(LONG_LEASE);
     let (client, writer) = (&mut tracker(&cluster.nodes[origin], ""), &mut cluster.nodes[origin].connect());
@@ -170,7 +177,8 @@ fn a_forwarded_read_is_invalidated_before_a_write_at_its_node_is_answered() {
 }
 
 #[test]
-fn every_tracking_mode_works_at_a_node_that_does_not_lead() {
+#[ignore = "ci"]
+fn ci_every_tracking_mode_works_at_a_node_that_does_not_lead() {
     let (cluster, [_, origin, _]) = start(LONG_LEASE);
     let node = &cluster.nodes[origin];
     for (options, lines, expected) in [
@@ -190,7 +198,8 @@ fn every_tracking_mode_works_at_a_node_that_does_not_lead() {
 }
 
 #[test]
-fn invalidations_are_redirected_to_a_client_of_another_node() {
+#[ignore = "ci"]
+fn ci_invalidations_are_redirected_to_a_client_of_another_node() {
     let (mut cluster, [leader, origin, other]) = start(LONG_LEASE);
     let target_on = |node: &Node| {
         let mut target = node.connect();
@@ -224,6 +233,7 @@ fn cache_k(client: &mut Connection) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cache_is_dropped_whenever_the_leader_goes_and_tracking_goes_on() {
     for fault in ["hand-over", "kill", "pause"] {
         let (mut cluster, [leader, origin, other]) = start(&["--election-timeout-max-ms", "1500"]);
@@ -244,7 +254,8 @@ fn a_cache_is_dropped_whenever_the_leader_goes_and_tracking_goes_on() {
 }
 
 #[test]
-fn a_node_that_hears_nobody_drops_its_clients_caches() {
+#[ignore = "ci"]
+fn ci_a_node_that_hears_nobody_drops_its_clients_caches() {
     let (cluster, [leader, origin, other]) = start(&["--election-timeout-max-ms", "1500"]);
     let client = &mut tracker(&cluster.nodes[origin], "");
     cache_k(client);
@@ -253,7 +264,8 @@ fn a_node_that_hears_nobody_drops_its_clients_caches() {
 }
 
 #[test]
-fn a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
+#[ignore = "ci"]
+fn ci_a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
     let (cluster, [leader, origin, _]) = start(LONG_LEASE);
     let client = &mut tracker(&cluster.nodes[origin], "");
     cache_k(client);
@@ -267,6 +279,7 @@ fn a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_that_a_full_queue_loses_drops_the_cache() {
     // So long that the feed never counts as late.
     let (cluster, [leader, origin, _]) = start(&["--election-timeout-max-ms", "20000"]);
@@ -294,7 +307,8 @@ fn a_change_that_a_full_queue_loses_drops_the_cache() {
 }
 
 #[test]
-fn the_loss_of_a_node_that_leads_nothing_drops_no_cache() {
+#[ignore = "ci"]
+fn ci_the_loss_of_a_node_that_leads_nothing_drops_no_cache() {
     let (mut cluster, [leader, origin, other]) = start(LONG_LEASE);
     let client = &mut tracker(&cluster.nodes[origin], "");
     cache_k(client);
@@ -306,7 +320,8 @@ fn the_loss_of_a_node_that_leads_nothing_drops_no_cache() {
 }
 
 #[test]
-fn a_blocked_read_at_a_node_that_does_not_lead_is_tracked() {
+#[ignore = "ci"]
+fn ci_a_blocked_read_at_a_node_that_does_not_lead_is_tracked() {
     let (cluster, [leader, origin, _]) = start(LONG_LEASE);
     let client = &mut tracker(&cluster.nodes[origin], "");
     send(client, "XREAD BLOCK 0 STREAMS x 0");
@@ -318,6 +333,7 @@ fn a_blocked_read_at_a_node_that_does_not_lead_is_tracked() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_monitor_sees_each_command_of_every_node_once() {
     let (cluster, nodes @ [_, origin, _]) = start(LONG_LEASE);
     let monitor = &mut cluster.nodes[origin].connect();
@@ -348,6 +364,7 @@ fn until_ok(client: &mut Connection, lines: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_client_that_flushes_gets_its_invalidation_before_the_ok() {
     let lines = ["FLUSHALL", "FLUSHDB ASYNC", "SWAPDB 0 1"];
     for (groups, lines) in [("1", &lines[..]), ("3", &lines[..2])] {
@@ -362,6 +379,7 @@ fn a_client_that_flushes_gets_its_invalidation_before_the_ok() {
 
 /// As in Redis. Their replies may hold values that were read before the flush.
 #[test]
+#[ignore = "long"]
 fn the_invalidation_of_a_transaction_or_script_arrives_with_its_reply_and_behind_it() {
     let (cluster, _) = start(LONG_LEASE);
     for node in &cluster.nodes {

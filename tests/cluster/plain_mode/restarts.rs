@@ -26,28 +26,33 @@ struct Bystanders {
 }
 
 #[test]
+#[ignore = "long"]
 fn hand_overs_and_restarts_cost_plain_clients_nothing() {
     hand_over_and_restart(&["--groups", "1"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn hand_overs_and_restarts_of_several_groups_cost_plain_clients_nothing() {
     // With several workers, entries and calls also travel on side links.
     hand_over_and_restart(&["--groups", "3", "--threads", "4"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_killed_leader_costs_the_clients_of_other_nodes_nothing() {
     lose_leader(&[], Node::kill);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_killed_leader_of_several_groups_in_memory_costs_the_clients_of_other_nodes_nothing() {
     lose_leader(&["--groups", "3", "--storage", "memory", "--threads", "2"], Node::kill);
 }
 
 /// The leader is never resumed, so its links stay open and silent.
 #[test]
+#[ignore = "long"]
 fn a_paused_leader_costs_the_clients_of_other_nodes_nothing() {
     lose_leader(&[], |node| {
         node.signal("STOP");

@@ -160,7 +160,8 @@ fn the_port_obeys_the_tls_settings() {
 }
 
 #[test]
-fn connections_requests_and_subscriptions_are_limited() {
+#[ignore = "ci"]
+fn ci_connections_requests_and_subscriptions_are_limited() {
     let cluster = start(1, &["--maxclients=2"]);
     let (node, mut client) = (&cluster.nodes[0], connect(&cluster.nodes[0]));
     for request in ["*1\r\n$30000\r\n".to_owned() + &"x".repeat(30_000), "x".repeat(30_000)] {
@@ -203,6 +204,7 @@ fn settings_that_cannot_work_stop_the_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_survivor_publishes_the_switch_and_names_the_new_leader() {
     let mut cluster = start(3, &[]);
     cluster.nodes.iter().for_each(|node| wait_for(node, "SENTINEL CKQUORUM mymaster", "OK 3 "));
@@ -228,6 +230,7 @@ fn every_survivor_publishes_the_switch_and_names_the_new_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_is_cut_off_closes_its_connections_only_if_it_has_the_port() {
     let mut cluster = prepare(3, &[]);
     cluster.nodes[2].remove_flag("--sentinel-port");
@@ -251,7 +254,8 @@ fn a_node_that_is_cut_off_closes_its_connections_only_if_it_has_the_port() {
 }
 
 #[test]
-fn each_node_names_itself_until_an_upgrade_is_finished() {
+#[ignore = "ci"]
+fn ci_each_node_names_itself_until_an_upgrade_is_finished() {
     let mut cluster = prepare(3, &[]);
     cluster.nodes[2].set_environment("_KVORUM_LEVEL", "2");
     cluster.nodes.iter_mut().for_each(Node::start);

@@ -47,6 +47,7 @@ fn cached_scripts(node: &Node) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_presents_itself_as_one_primary_and_operators_still_reach_the_cluster() {
     let cluster = start(3, &[]);
     for node in &cluster.nodes {
@@ -96,7 +97,8 @@ fn founders_that_disagree_about_the_groups_are_told_of_the_default() {
 }
 
 #[test]
-fn a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
+#[ignore = "ci"]
+fn ci_a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
     let mut cluster = Cluster::start(1, &AT_EASE);
     let member = address(&cluster.nodes[0]);
     let joiner = cluster.add(&[&["--join", &member], PLAIN, &AT_EASE].concat());
@@ -116,6 +118,7 @@ fn a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_of_a_cluster_with_several_groups_restarts_and_rejoins_as_a_plain_one() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     cluster.nodes.iter().for_each(wait_ready);
@@ -133,6 +136,7 @@ fn a_node_of_a_cluster_with_several_groups_restarts_and_rejoins_as_a_plain_one()
 }
 
 #[test]
+#[ignore = "long"]
 fn client_ids_are_unique_across_nodes_and_restarts() {
     let mut cluster = start(3, &[]);
     let mut ids = BTreeSet::new();
@@ -150,7 +154,8 @@ fn client_ids_are_unique_across_nodes_and_restarts() {
 }
 
 #[test]
-fn client_list_kill_and_unblock_reach_the_clients_of_every_node() {
+#[ignore = "ci"]
+fn ci_client_list_kill_and_unblock_reach_the_clients_of_every_node() {
     let cluster = start(3, &[]);
     let leader = cluster.leader_of("queue");
     let [leader, other, asked] = [0, 1, 2].map(|offset| &cluster.nodes[(leader + offset) % 3]);
@@ -185,6 +190,7 @@ fn client_list_kill_and_unblock_reach_the_clients_of_every_node() {
 }
 
 #[test]
+#[ignore = "long"]
 fn scripts_of_any_size_are_loaded_found_and_flushed_on_all_nodes() {
     let mut cluster = start(3, &[]);
     let long = |value: u8| format!("--{}\nreturn {value}", "x".repeat(700_000));
@@ -208,6 +214,7 @@ fn scripts_of_any_size_are_loaded_found_and_flushed_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_clients_that_miss_a_script_at_once_all_get_it() {
     let cluster = start(3, &[]);
     let sha = call(&cluster.nodes[0], &["EVAL", "return redis.sha1hex('return 5')", "0"]);
@@ -218,7 +225,8 @@ fn many_clients_that_miss_a_script_at_once_all_get_it() {
 }
 
 #[test]
-fn a_paused_node_holds_up_no_command_and_brings_no_flushed_script_back() {
+#[ignore = "ci"]
+fn ci_a_paused_node_holds_up_no_command_and_brings_no_flushed_script_back() {
     let cluster = start(3, &[]);
     let [first, second, paused] = &cluster.nodes[..] else { unreachable!() };
     let old = call(first, &["SCRIPT", "LOAD", "return 'old'"]);
@@ -239,7 +247,8 @@ fn a_paused_node_holds_up_no_command_and_brings_no_flushed_script_back() {
 }
 
 #[test]
-fn kill_and_stats_reach_the_node_that_runs_the_script() {
+#[ignore = "ci"]
+fn ci_kill_and_stats_reach_the_node_that_runs_the_script() {
     let cluster = start(3, &["--script-time-limit-ms", "200000"]);
     let leader = cluster.leader_of("k");
     let [leader, other] = [0, 1].map(|offset| &cluster.nodes[(leader + offset) % 3]);
@@ -261,7 +270,8 @@ fn kill_and_stats_reach_the_node_that_runs_the_script() {
 }
 
 #[test]
-fn a_repeated_library_change_is_refused_through_any_node() {
+#[ignore = "ci"]
+fn ci_a_repeated_library_change_is_refused_through_any_node() {
     let cluster = start(3, &[]);
     let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
     let everywhere = |words: &[&str]| cluster.nodes.iter().map(|node| call(node, words)).collect::<Vec<_>>();

@@ -108,6 +108,7 @@ const WHOLE_KEYSPACE: &str = "
     3 cache:a a cache:c ; OK ; 5";
 
 #[test]
+#[ignore = "long"]
 fn spread_has_the_same_rules_at_the_home_leader_another_node_and_a_proxy() {
     let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--notify-keyspace-events", "E$"]].concat());
     wait_linked(&cluster);
@@ -126,6 +127,7 @@ fn spread_has_the_same_rules_with_one_group() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_node_refuses_a_part_of_a_spread_transaction_or_evicts_both_kinds_of_key() {
     let cluster = Cluster::start(1, &[SPREAD, &["--groups", "3", "--maxmemory", "2mb"]].concat());
     let (client, large) = (&mut connect(&cluster.nodes[0]), "x".repeat(3 << 20));
@@ -149,7 +151,8 @@ fn a_full_node_refuses_a_part_of_a_spread_transaction_or_evicts_both_kinds_of_ke
 }
 
 #[test]
-fn a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection() {
+#[ignore = "ci"]
+fn ci_a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection() {
     let mut cluster = Cluster::start(2, &[SPREAD, &["--replicas", "1"]].concat());
     let client = &mut connect(&cluster.nodes[0]);
     assert_eq!(run(client, "MULTI ; MSET cache:a 1 cache:e 1 ; EXEC ; MULTI ; DEL cache:a cache:e"), "OK ; OK ; OK");
@@ -163,6 +166,7 @@ fn a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_hold_parts_of_large_spread_replies_do_not_wait_for_each_other_for_ever() {
     let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--maxmemory-clients", "2mb"]].concat());
     let (keys, value) = (&KEYS[2..], "v".repeat(3 << 20));

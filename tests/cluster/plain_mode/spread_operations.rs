@@ -53,6 +53,7 @@ fn spread_prefixes_add_up_in_a_file_and_in_flags() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_joining_node_takes_the_spread_brings_a_group_and_outlasts_the_founder() {
     let mut cluster = Cluster::start(1, &[SPREAD, STEADY, &["--replicas", "1"]].concat());
     wait_for_reply(&cluster.nodes[0], FILL, "OK");
@@ -74,6 +75,7 @@ fn a_joining_node_takes_the_spread_brings_a_group_and_outlasts_the_founder() {
 }
 
 #[test]
+#[ignore = "long"]
 fn spread_keeps_the_home_keys_together_through_a_move_fewer_groups_and_a_restart() {
     // Many groups, so that few slots have to move. Without the home keys, the newest group would be dissolved.
     let mut cluster = Cluster::start(1, &[SPREAD, &["--groups", "16"]].concat());

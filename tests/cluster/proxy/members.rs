@@ -23,6 +23,7 @@ fn layout(server: &Node) -> (Vec<String>, usize) {
 
 /// `KVORUM_TEST_PROXY_STARTS` sets the number of rounds.
 #[test]
+#[ignore = "long"]
 fn starts_and_kills_of_a_proxy_leave_no_member_behind_and_cause_no_election() {
     let rounds: u32 = std::env::var("KVORUM_TEST_PROXY_STARTS").map_or(8, |count| count.parse().unwrap());
     // A busy machine must not cause an election either.
@@ -57,6 +58,7 @@ fn a_proxy_is_in_the_status_until_it_stops() {
 }
 
 #[test]
+#[ignore = "long"]
 fn proxies_make_no_majority_for_a_server_that_is_alone() {
     let mut cluster = Cluster::start(3, PLAIN);
     let pair = start_pair(&cluster);
@@ -67,6 +69,7 @@ fn proxies_make_no_majority_for_a_server_that_is_alone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_proxy_that_was_forgotten_while_paused_returns_with_its_clients() {
     let cluster = Cluster::start(3, PLAIN);
     let [paused, other] = start_pair(&cluster);
@@ -104,7 +107,8 @@ fn a_connection_outlives_each_leader_and_a_restart_of_all_servers() {
 }
 
 #[test]
-fn a_proxy_waits_for_its_cluster_and_joins_one_that_replaces_it() {
+#[ignore = "ci"]
+fn ci_a_proxy_waits_for_its_cluster_and_joins_one_that_replaces_it() {
     let mut cluster = Cluster::prepare(1, &[]);
     let mut proxy = prepare_proxy(&cluster, &[]);
     proxy.start();
@@ -118,7 +122,8 @@ fn a_proxy_waits_for_its_cluster_and_joins_one_that_replaces_it() {
 }
 
 #[test]
-fn a_proxy_follows_the_data_to_a_server_that_it_was_not_told_of() {
+#[ignore = "ci"]
+fn ci_a_proxy_follows_the_data_to_a_server_that_it_was_not_told_of() {
     let mut cluster = Cluster::start(1, &["--replicas", "1", "--groups", "1"]);
     let (proxy, first) = (start_proxy(&cluster, &[]), cluster.nodes[0].address().to_string());
     let client = &mut proxy.connect();

@@ -49,11 +49,13 @@ struct Client {
 struct Stop<'a>(&'a AtomicBool);
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_keep_exact_counters_through_a_proxy_while_leaders_are_killed() {
     check_through_kills("1");
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_pipelines_keep_exact_counters_through_a_proxy_while_leaders_of_several_groups_are_killed() {
     check_through_kills("3");
 }

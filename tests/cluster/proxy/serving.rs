@@ -12,6 +12,7 @@ use crate::harness::users::{NO_KEY, log_in};
 use crate::harness::{Cluster, Node, WAIT, eventually, requests};
 
 #[test]
+#[ignore = "long"]
 fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
     for flags in [PLAIN, &[], &["--storage", "memory"]] {
         let cluster = Cluster::start(3, flags);
@@ -48,6 +49,7 @@ fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_notifications_and_invalidations_cross_between_proxies() {
     for (count, flags) in [(1, PLAIN), (3, &[])] {
         let cluster = Cluster::start(count, flags);
@@ -77,6 +79,7 @@ fn messages_notifications_and_invalidations_cross_between_proxies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_message_between_proxies_is_lost_or_doubled_when_a_server_fails() {
     let mut cluster = Cluster::start(3, PLAIN);
     let [one, other] = start_pair(&cluster);
@@ -96,6 +99,7 @@ fn no_message_between_proxies_is_lost_or_doubled_when_a_server_fails() {
 }
 
 #[test]
+#[ignore = "long"]
 fn client_ids_are_unique_and_commands_about_clients_cover_other_proxies() {
     let cluster = Cluster::start(3, PLAIN);
     let pair = start_pair(&cluster);
@@ -111,6 +115,7 @@ fn client_ids_are_unique_and_commands_about_clients_cover_other_proxies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_proxy_follows_users_libraries_settings_and_slots() {
     let cluster = Cluster::start(3, &[]);
     assert_eq!(say(&cluster.nodes[0], "ACL SETUSER early on >sesame ~* +@all"), "OK");

@@ -99,7 +99,8 @@ fn a_proxy_ignores_a_servers_environment_and_writes_no_file() {
 }
 
 #[test]
-fn a_cluster_with_tls_is_served_over_tls_or_on_a_unix_socket_alone() {
+#[ignore = "ci"]
+fn ci_a_cluster_with_tls_is_served_over_tls_or_on_a_unix_socket_alone() {
     let site = Site::generate();
     let (cluster, socket) = (site.start(1, &[]), site.path("proxy.sock"));
     let mut proxy = prepare_proxy(&cluster, &[]);

@@ -97,7 +97,8 @@ fn a_resp3_subscriber_gets_pushes_between_replies_and_while_it_waits() {
 }
 
 #[test]
-fn a_stream_of_messages_never_lands_inside_a_reply_or_outside_a_subscription() {
+#[ignore = "ci"]
+fn ci_a_stream_of_messages_never_lands_inside_a_reply_or_outside_a_subscription() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let value = "v".repeat(600_000);
@@ -150,7 +151,8 @@ fn a_subscriber_that_does_not_read_is_closed_by_the_hard_or_the_soft_limit() {
 }
 
 #[test]
-fn a_request_beyond_a_limit_is_refused_and_changes_nothing() {
+#[ignore = "ci"]
+fn ci_a_request_beyond_a_limit_is_refused_and_changes_nothing() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let (client, long) = (&mut node.connect(), "a".repeat(64 << 10));
@@ -171,6 +173,7 @@ fn a_request_beyond_a_limit_is_refused_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_reach_all_nodes_in_each_publishers_order() {
     const COUNT: usize = 2000;
     let cluster = start_linked(&[]);
@@ -197,7 +200,8 @@ fn messages_reach_all_nodes_in_each_publishers_order() {
 }
 
 #[test]
-fn a_message_behind_a_write_waits_for_its_commit() {
+#[ignore = "ci"]
+fn ci_a_message_behind_a_write_waits_for_its_commit() {
     let cluster = start_linked(&[]);
     let leader = cluster.leader_of("k");
     let node = &cluster.nodes[leader];
@@ -217,6 +221,7 @@ fn a_message_behind_a_write_waits_for_its_commit() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_flow_while_a_node_is_dead_and_reach_it_when_it_is_back() {
     let mut cluster = start_linked(&[]);
     let mut listener = subscriber(&cluster.nodes[1], "subscribe", "a");
@@ -230,7 +235,8 @@ fn messages_flow_while_a_node_is_dead_and_reach_it_when_it_is_back() {
 }
 
 #[test]
-fn a_peer_of_release_0_1_is_sent_no_message() {
+#[ignore = "ci"]
+fn ci_a_peer_of_release_0_1_is_sent_no_message() {
     let mut cluster = Cluster::prepare(3, &[]);
     let builds = [Build::Current, Build::Current, Build::Release01];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
@@ -249,6 +255,7 @@ fn a_peer_of_release_0_1_is_sent_no_message() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shard_channels_are_routed_by_slot_and_survive_a_hand_over() {
     let cluster = start_linked(&[]);
     let leader = cluster.leader_of("news");
@@ -270,7 +277,8 @@ fn shard_channels_are_routed_by_slot_and_survive_a_hand_over() {
 }
 
 #[test]
-fn a_shard_subscription_ends_when_its_slot_leaves_the_node() {
+#[ignore = "ci"]
+fn ci_a_shard_subscription_ends_when_its_slot_leaves_the_node() {
     let cluster = start_linked(&["--replicas", "1"]);
     let owner = cluster.leader_of("news");
     let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| cluster.leader_of(key) != owner).unwrap();

@@ -77,7 +77,8 @@ fn a_transaction_publishes_its_events_once_and_a_stopped_script_none() {
 }
 
 #[test]
-fn expiry_and_eviction_are_published_without_a_command() {
+#[ignore = "ci"]
+fn ci_expiry_and_eviction_are_published_without_a_command() {
     let cluster = Cluster::start(3, &["--groups", "1", "--notify-keyspace-events", "Exehg"]);
     let leader = &cluster.nodes[cluster.leader_of("k")];
     let (listener, client) = (&mut subscriber(leader, "__keyevent@0__:*"), &mut leader.connect());
@@ -92,7 +93,8 @@ fn expiry_and_eviction_are_published_without_a_command() {
 }
 
 #[test]
-fn only_the_leader_publishes_and_the_setting_holds_on_every_node() {
+#[ignore = "ci"]
+fn ci_only_the_leader_publishes_and_the_setting_holds_on_every_node() {
     let cluster = Cluster::start(3, &["--groups", "1"]);
     let first = cluster.leader_of("k");
     let second = (first + 1) % 3;

@@ -158,7 +158,8 @@ fn expiry_eviction_and_a_full_table_invalidate() {
 }
 
 #[test]
-fn a_node_that_hands_its_group_over_invalidates_everything() {
+#[ignore = "ci"]
+fn ci_a_node_that_hands_its_group_over_invalidates_everything() {
     let cluster = Cluster::start(3, &["--groups", "1"]);
     let (mut client, leader) = reader_of_k(&cluster);
     let heir = &cluster.nodes[(leader + 1) % 3];
@@ -168,7 +169,8 @@ fn a_node_that_hands_its_group_over_invalidates_everything() {
 }
 
 #[test]
-fn a_node_that_gives_a_slot_away_invalidates_everything() {
+#[ignore = "ci"]
+fn ci_a_node_that_gives_a_slot_away_invalidates_everything() {
     let cluster = Cluster::start(3, &["--replicas", "1"]);
     let (mut client, owner) = reader_of_k(&cluster);
     let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| cluster.leader_of(key) != owner).unwrap();
@@ -179,6 +181,7 @@ fn a_node_that_gives_a_slot_away_invalidates_everything() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_that_is_cut_off_invalidates_everything() {
     for mode in ["lease", "read-index"] {
         let cluster = Cluster::start(3, &["--groups", "1", "--read-mode", mode]);

@@ -85,6 +85,7 @@ fn leads_something(node: &Node) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_with_a_full_disk_leaves_its_groups_to_the_others_and_catches_up_by_itself() {
     let Some((mut cluster, disks)) = start(3, "8mb") else { return };
     let mut writer = Writer::new(&cluster);
@@ -121,6 +122,7 @@ fn a_node_with_a_full_disk_leaves_its_groups_to_the_others_and_catches_up_by_its
 }
 
 #[test]
+#[ignore = "long"]
 fn with_every_disk_full_reads_go_on_and_writes_are_refused_until_there_is_space() {
     let Some((mut cluster, disks)) = start(3, "8mb") else { return };
     let mut writer = Writer::new(&cluster);
@@ -173,6 +175,7 @@ fn with_every_disk_full_reads_go_on_and_writes_are_refused_until_there_is_space(
 
 /// Of a megabyte of data, and nobody else's files.
 #[test]
+#[ignore = "long"]
 fn a_disk_that_the_log_alone_has_filled_is_cleared_of_it() {
     let flags = ["--log-segment-bytes", "1mb", "--log-bytes-max", "16mb", "--disk-free-min", "8mb"];
     let Some((cluster, disks)) = start_with(3, SIZE, &flags) else { return };
@@ -194,6 +197,7 @@ fn a_disk_that_the_log_alone_has_filled_is_cleared_of_it() {
 
 /// The disk holds two snapshots, but not twice as much log beside them.
 #[test]
+#[ignore = "long"]
 fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_room_for_that() {
     let flags = ["--groups", "1", "--log-segment-bytes", "1mb", "--log-bytes-max", "2mb", "--disk-free-min", "4mb"];
     let Some((cluster, _disks)) = start_with(1, "174m", &flags) else { return };
@@ -213,6 +217,7 @@ fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_room_for_that() {
 
 /// Many at once ask for more than the log keeps in reserve. What should be free is more than can be under way, as where it is the default.
 #[test]
+#[ignore = "long"]
 fn a_rush_of_large_values_onto_full_disks_ends_with_the_shortage() {
     let Some((cluster, disks)) = start_with(3, "96m", &[FLAGS, &["--disk-free-min", "32mb"]].concat()) else { return };
     let stop = Arc::new(AtomicBool::new(false));
@@ -250,6 +255,7 @@ fn a_rush_of_large_values_onto_full_disks_ends_with_the_shortage() {
 
 /// Of two groups, the first has more data than there is space left.
 #[test]
+#[ignore = "long"]
 fn a_snapshot_that_does_not_fit_keeps_no_smaller_one_from_being_written() {
     let flags = ["--groups", "2", "--log-segment-bytes", "1mb", "--log-bytes-max", "1gb", "--disk-free-min", "20mb"];
     let Some((cluster, disks)) = start_with(1, "120m", &flags) else { return };
@@ -269,6 +275,7 @@ fn a_snapshot_that_does_not_fit_keeps_no_smaller_one_from_being_written() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_value_that_does_not_fit_is_refused_and_holds_up_nobody() {
     let Some((cluster, disks)) = start(3, "4mb") else { return };
     let mut client = cluster.client();
@@ -283,6 +290,7 @@ fn a_value_that_does_not_fit_is_refused_and_holds_up_nobody() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_script_that_runs_out_of_space_keeps_none_of_its_writes() {
     let Some((cluster, _disks)) = start(1, "4mb") else { return };
     let script = "redis.call('SET', KEYS[1], 'v') redis.call('SET', KEYS[2], string.rep(ARGV[1], 3000))";
@@ -296,6 +304,7 @@ fn a_script_that_runs_out_of_space_keeps_none_of_its_writes() {
 
 /// § What the disk gives back when a node ends is little, and is what its groups need to have leaders again.
 #[test]
+#[ignore = "long"]
 fn nodes_that_are_restarted_while_every_disk_is_full_serve_reads() {
     let Some((mut cluster, disks)) = start(3, "8mb") else { return };
     // Of the usual length, it wants much more than there is.
@@ -326,6 +335,7 @@ fn nodes_that_are_restarted_while_every_disk_is_full_serve_reads() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
     let flags = [FLAGS, &["--disk-free-min", "1mb", "--groups", "1"]].concat();
     let mut cluster = Cluster::start(3, &flags);
@@ -360,6 +370,7 @@ fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
 
 /// § Its removal would have to be logged: where nothing can be, a client is told so, and the reserve is kept for votes.
 #[test]
+#[ignore = "long"]
 fn on_a_full_disk_a_read_that_finds_a_key_past_due_is_refused() {
     // Until its log has ended, the disk does not count as full.
     let Some((cluster, disks)) = start(1, "0") else { return };
@@ -384,6 +395,7 @@ fn on_a_full_disk_a_read_that_finds_a_key_past_due_is_refused() {
 
 /// Each group is on one node alone.
 #[test]
+#[ignore = "long"]
 fn slots_leave_a_group_that_is_short_of_space_and_what_waits_for_it_holds_up_no_other_move() {
     let flags = [FLAGS, &["--replicas", "1", "--disk-free-min", "24mb"]].concat();
     let Some((cluster, disks)) = start_with(3, SIZE, &flags) else { return };

@@ -35,6 +35,7 @@ fn wait_until_log_is_within(node: &Node, bytes_max: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_snapshot_waits_for_as_much_log_as_there_is_data_also_after_a_restart() {
     let mut cluster = Cluster::start(1, &[&SMALL_LOG[..], &["--groups", "1"]].concat());
     write(&cluster.nodes[0], "a", KEY_COUNT);
@@ -57,6 +58,7 @@ fn a_snapshot_waits_for_as_much_log_as_there_is_data_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_busy_small_group_does_not_make_a_quiet_large_group_rewrite_its_data() {
     let cluster = Cluster::start(1, &[&SMALL_LOG[..], &["--groups", "2"]].concat());
     let node = &cluster.nodes[0];

@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::harness::{Cluster, Node, Reply, eventually, skip};
 
 #[test]
-fn a_new_cluster_that_is_short_of_space_answers_reads_once_it_is_ready_and_refuses_writes() {
+#[ignore = "ci"]
+fn ci_a_new_cluster_that_is_short_of_space_answers_reads_once_it_is_ready_and_refuses_writes() {
     for count in [1, 3] {
         let mut cluster = Cluster::prepare(count, &["--disk-free-min", "1024gb"]);
         let disk = rustix::fs::statvfs(cluster.directory()).expect("the directory is there");

@@ -55,6 +55,7 @@ fn preview(node: &Node) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
     let mut cluster = start_five();
     let [lost, leaving, arriving, kept] = [0, 1, 400, 1000].map(key_in);
@@ -100,6 +101,7 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_contact() {
     let (mut cluster, key) = (start_five(), key_in(0));
     expect(&cluster, &["SET", &key, "old"], "OK");
@@ -127,6 +129,7 @@ fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_con
 }
 
 #[test]
+#[ignore = "long"]
 fn the_only_replica_of_a_reset_group_returns_without_its_old_keys() {
     let (mut cluster, key) = (start(3, &["--replicas", "1"]), key_in(0));
     expect(&cluster, &["SET", &key, "old"], "OK");
@@ -153,6 +156,7 @@ fn the_only_replica_of_a_reset_group_returns_without_its_old_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reset_or_a_takeover_that_can_do_nothing_says_so() {
     let mut cluster = start(3, &["--groups", "1"]);
     let node = &cluster.nodes[2];

@@ -56,7 +56,8 @@ fn has_snapshot(directory: &Path) -> bool {
 }
 
 #[test]
-fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
+#[ignore = "ci"]
+fn ci_the_log_of_large_values_is_purged_by_bytes_not_by_count() {
     let cluster = Cluster::start(1, SMALL_LOG);
     let node = &cluster.nodes[0];
     write_large(node, 100, 200_000);
@@ -84,7 +85,8 @@ fn is_spare(file: &fs::DirEntry) -> bool {
 }
 
 #[test]
-fn two_old_segments_are_kept_and_written_over_and_a_kill_leaves_no_torn_end_in_them() {
+#[ignore = "ci"]
+fn ci_two_old_segments_are_kept_and_written_over_and_a_kill_leaves_no_torn_end_in_them() {
     let mut cluster = Cluster::start(1, &[SMALL_LOG, &["--disk-free-min", "16mb"]].concat());
     let node = &mut cluster.nodes[0];
     let directory = node.directory.join("log");
@@ -106,6 +108,7 @@ fn two_old_segments_are_kept_and_written_over_and_a_kill_leaves_no_torn_end_in_t
 
 /// After a restart it would not know what is committed, and could let go of none of it.
 #[test]
+#[ignore = "long"]
 fn a_node_whose_group_has_lost_its_quorum_covers_what_is_committed_by_a_snapshot() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let left = cluster.leader_of("k0");
@@ -118,6 +121,7 @@ fn a_node_whose_group_has_lost_its_quorum_covers_what_is_committed_by_a_snapshot
 
 /// By a snapshot, since what it has missed is purged, and by what is logged while that is on its way.
 #[test]
+#[ignore = "long"]
 fn a_node_that_was_away_catches_up_while_others_are_written_to() {
     let mut cluster = Cluster::start(3, SMALL_LOG);
     let leader = cluster.leader_of("k0");
@@ -172,7 +176,8 @@ fn a_node_that_was_away_catches_up_while_others_are_written_to() {
 }
 
 #[test]
-fn a_node_that_lost_a_part_of_its_directory_is_refused_and_comes_back_with_it() {
+#[ignore = "ci"]
+fn ci_a_node_that_lost_a_part_of_its_directory_is_refused_and_comes_back_with_it() {
     let mut cluster = Cluster::start(1, SMALL_LOG);
     let node = &mut cluster.nodes[0];
     write_large(node, 30, 200_000);
@@ -219,7 +224,8 @@ fn a_node_that_lost_a_part_of_its_directory_is_refused_and_comes_back_with_it() 
 }
 
 #[test]
-fn a_torn_end_of_the_log_is_dropped_and_told_and_damage_before_it_is_refused() {
+#[ignore = "ci"]
+fn ci_a_torn_end_of_the_log_is_dropped_and_told_and_damage_before_it_is_refused() {
     let mut cluster = Cluster::start(1, &[]);
     let node = &mut cluster.nodes[0];
     write_large(node, 10, 1000);
@@ -258,6 +264,7 @@ fn a_torn_end_of_the_log_is_dropped_and_told_and_damage_before_it_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_stands_still_does_not_make_the_leader_keep_the_log() {
     let cluster = Cluster::start(3, SMALL_LOG);
     let leader = cluster.leader_of("k0");
@@ -280,6 +287,7 @@ fn a_follower_that_stands_still_does_not_make_the_leader_keep_the_log() {
 
 /// Its clients would wait until it has applied its log.
 #[test]
+#[ignore = "long"]
 fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let preferred = cluster.leader_of("{t}");
@@ -312,6 +320,7 @@ fn a_node_that_applies_its_log_is_not_ready_and_is_handed_no_leadership() {
 
 /// § Of three nodes one is down, and the next one would be stopped: without it nothing commits before this one has what was written meanwhile.
 #[test]
+#[ignore = "long"]
 fn a_node_that_lacks_what_was_written_while_it_was_away_is_not_ready() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let leader = cluster.leader_of("{t}");

@@ -95,6 +95,7 @@ fn check_rebuilt(cluster: &mut Cluster, before: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restored_node_finds_out_before_it_takes_part_and_is_rebuilt() {
     // Long timeouts, so that the peers answer and keep leading on a busy machine.
     let (mut cluster, before) =
@@ -108,6 +109,7 @@ fn a_restored_node_finds_out_before_it_takes_part_and_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restored_node_that_could_ask_nobody_is_told_by_a_leader_and_rebuilt() {
     // The leaders outlast the pause below.
     let (mut cluster, before) =
@@ -123,6 +125,7 @@ fn a_restored_node_that_could_ask_nobody_is_told_by_a_leader_and_rebuilt() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restored_node_that_a_quorum_needs_waits_until_the_operator_accepts_the_loss() {
     let (mut cluster, before) = restore_last_node(&[]);
     // The node that stays leads a group that the restored node followed.
@@ -153,6 +156,7 @@ fn start_with_shim(count: usize) -> Option<(Cluster, Shim)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn status_names_the_replicas_on_a_hung_disk() {
     let Some((cluster, shim)) = start_with_shim(3) else { return };
     wait_until_whole(&cluster);
@@ -175,7 +179,8 @@ fn status_names_the_replicas_on_a_hung_disk() {
 }
 
 #[test]
-fn a_node_whose_group_commits_nothing_is_not_ready() {
+#[ignore = "ci"]
+fn ci_a_node_whose_group_commits_nothing_is_not_ready() {
     let Some((cluster, shim)) = start_with_shim(1) else { return };
     let node = &cluster.nodes[0];
     eventually(LONG_WAIT, || node.ask_http("/readyz"), || node.ask_http("/readyz").contains(" 200 "));

@@ -52,6 +52,7 @@ fn check_names(cluster: &Cluster, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_through_any_node_is_in_force_on_all_when_it_returns() {
     let cluster = Cluster::start(3, &AT_EASE);
     for round in 0..6 {
@@ -74,6 +75,7 @@ fn a_change_through_any_node_is_in_force_on_all_when_it_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn libraries_survive_restarts_and_reach_absent_and_joining_nodes() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     cluster.nodes[2].kill();
@@ -102,6 +104,7 @@ fn libraries_survive_restarts_and_reach_absent_and_joining_nodes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_client_that_sends_each_change_to_every_primary_gets_the_replies_of_a_redis_cluster() {
     let cluster = Cluster::start(3, &AT_EASE);
     let source = library("f", "return 1");
@@ -150,7 +153,8 @@ fn payloads_of_redis_are_restored_and_damaged_ones_change_nothing() {
 }
 
 #[test]
-fn libraries_are_limited_in_size_and_in_the_time_and_memory_that_loading_takes() {
+#[ignore = "ci"]
+fn ci_libraries_are_limited_in_size_and_in_the_time_and_memory_that_loading_takes() {
     let cluster = Cluster::start(1, &["--script-memory-limit", "4mb"]);
     let node = &cluster.nodes[0];
     assert_eq!(load(node, &padded("a", 2 << 20)), TOO_LARGE);
@@ -177,6 +181,7 @@ fn without_room_for_any_write_neither_a_library_is_loaded_nor_a_writing_function
 }
 
 #[test]
+#[ignore = "long"]
 fn without_a_quorum_nothing_changes_and_the_error_says_so() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
@@ -189,7 +194,8 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
 }
 
 #[test]
-fn below_level_2_no_library_is_loaded_and_flush_answers_ok() {
+#[ignore = "ci"]
+fn ci_below_level_2_no_library_is_loaded_and_flush_answers_ok() {
     let mut cluster = Cluster::prepare(2, &AT_EASE);
     cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
     cluster.nodes.iter().for_each(wait_ready);

@@ -72,6 +72,7 @@ fn sharing_a_commit() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
     let cluster = Cluster::start(3, PLAIN);
     let (leader, proxy) = (cluster.leader_of("k"), start_proxy(&cluster, &[]));
@@ -87,6 +88,7 @@ fn any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
 }
 
 #[test]
+#[ignore = "long"]
 fn any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3"]);
     assert_eq!(cluster.nodes[0].ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "counting");
@@ -100,6 +102,7 @@ fn any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
 }
 
 #[test]
+#[ignore = "long"]
 fn only_barriers_blocking_commands_and_sorts_take_a_commit_for_each_write_ahead_of_them() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
@@ -112,6 +115,7 @@ fn only_barriers_blocking_commands_and_sorts_take_a_commit_for_each_write_ahead_
 }
 
 #[test]
+#[ignore = "long"]
 fn large_values_of_one_pipeline_share_entries() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
@@ -121,6 +125,7 @@ fn large_values_of_one_pipeline_share_entries() {
 }
 
 #[test]
+#[ignore = "long"]
 fn scripts_and_transactions_that_write_nothing_take_no_entry() {
     for flags in [PLAIN, &["--cluster-enabled", "no", "--read-mode", "read-index"]] {
         let cluster = Cluster::start(3, flags);
@@ -143,6 +148,7 @@ fn scripts_and_transactions_that_write_nothing_take_no_entry() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_script_says_that_a_key_or_field_has_expired_only_through_the_log() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
@@ -161,6 +167,7 @@ fn a_script_says_that_a_key_or_field_has_expired_only_through_the_log() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_tracking_client_hears_of_a_change_to_what_an_unlogged_script_has_read() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -173,6 +180,7 @@ fn a_tracking_client_hears_of_a_change_to_what_an_unlogged_script_has_read() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_plain_command_among_scripts_fails_alone_and_is_counted_once() {
     let cluster = Cluster::start(3, &[PLAIN, &["--script-time-limit-ms", "200"]].concat());
     let leader = cluster.leader_of("k");
@@ -211,6 +219,7 @@ fn a_plain_command_among_scripts_fails_alone_and_is_counted_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_of_a_mixed_pipeline_leave_in_order_and_after_the_writes_ahead_of_them() {
     for groups in ["1", "3"] {
         let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", groups]);
@@ -233,6 +242,7 @@ fn messages_of_a_mixed_pipeline_leave_in_order_and_after_the_writes_ahead_of_the
 }
 
 #[test]
+#[ignore = "long"]
 fn a_message_is_not_overtaken_by_the_notification_of_a_later_write() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "E$"]);
     let node = &cluster.nodes[0];
@@ -247,6 +257,7 @@ fn a_message_is_not_overtaken_by_the_notification_of_a_later_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
     let cluster = Cluster::start(1, &[]);
     let (monitor, client) = (&mut cluster.nodes[0].connect(), &mut cluster.nodes[0].connect());
@@ -257,6 +268,7 @@ fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -285,6 +297,7 @@ fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_replies_in_a_forwarded_run_arrive_whole_and_stay_out_of_the_log() {
     let cluster = Cluster::start(3, PLAIN);
     let client = &mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect();

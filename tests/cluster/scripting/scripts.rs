@@ -22,7 +22,8 @@ fn start_endless(node: &Node) -> Connection {
 }
 
 #[test]
-fn followers_get_the_effects_of_a_script_that_is_not_deterministic() {
+#[ignore = "ci"]
+fn ci_followers_get_the_effects_of_a_script_that_is_not_deterministic() {
     let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let script = "for n = 1, 50 do redis.call('sadd', 'set', n) end \
         local drawn = redis.call('spop', 'set') .. ' ' .. redis.call('srandmember', 'set') .. ' ' .. redis.call('time')[2] \
@@ -40,7 +41,8 @@ fn followers_get_the_effects_of_a_script_that_is_not_deterministic() {
 }
 
 #[test]
-fn a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
+#[ignore = "ci"]
+fn ci_a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
     let cluster = Cluster::start(1, &["--script-time-limit-ms", "600000", "--script-memory-limit", "4mb"]);
     let client = &mut connect(&cluster.nodes[0]);
     assert!(eval(client, "redis.call('set', 'k', 'kept') error('oops')", &[]).contains("oops"));
@@ -68,7 +70,8 @@ fn a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
 }
 
 #[test]
-fn reads_go_on_and_writes_wait_until_an_endless_script_is_killed() {
+#[ignore = "ci"]
+fn ci_reads_go_on_and_writes_wait_until_an_endless_script_is_killed() {
     let cluster = Cluster::start(1, &["--script-time-limit-ms", "600000"]);
     let node = &cluster.nodes[0];
     let (reader, writer) = (&mut node.connect(), &mut node.connect());
@@ -84,7 +87,8 @@ fn reads_go_on_and_writes_wait_until_an_endless_script_is_killed() {
 }
 
 #[test]
-fn a_hand_over_stops_a_script_and_redirects_its_client() {
+#[ignore = "ci"]
+fn ci_a_hand_over_stops_a_script_and_redirects_its_client() {
     let cluster = Cluster::start(3, &["--groups", "1", "--script-time-limit-ms", "600000"]);
     let leader = cluster.leader_of("k");
     let mut runner = start_endless(&cluster.nodes[leader]);
@@ -94,7 +98,8 @@ fn a_hand_over_stops_a_script_and_redirects_its_client() {
 }
 
 #[test]
-fn with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
+#[ignore = "ci"]
+fn ci_with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("k");
     let (client, stranger) = (&mut cluster.nodes[leader].connect(), &mut cluster.nodes[(leader + 1) % 3].connect());
@@ -109,7 +114,8 @@ fn with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
 }
 
 #[test]
-fn scripts_stay_within_the_memory_limit() {
+#[ignore = "ci"]
+fn ci_scripts_stay_within_the_memory_limit() {
     let cluster =
         Cluster::start(1, &["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru", "--appendfsync", "no"]);
     let client = &mut cluster.nodes[0].connect();
@@ -168,7 +174,8 @@ fn lua_hashes_every_byte_of_a_long_string_wherever_it_comes_from() {
 }
 
 #[test]
-fn a_script_that_a_cluster_client_loads_reaches_a_leader_that_its_map_lacks() {
+#[ignore = "ci"]
+fn ci_a_script_that_a_cluster_client_loads_reaches_a_leader_that_its_map_lacks() {
     let cluster = Cluster::start(3, &[&flags::AT_EASE[..], &["--groups", "1"]].concat());
     let leader = cluster.leader_of("k");
     let [leader, known] = [0, 1].map(|offset| &cluster.nodes[(leader + offset) % 3]);
@@ -180,7 +187,8 @@ fn a_script_that_a_cluster_client_loads_reaches_a_leader_that_its_map_lacks() {
 }
 
 #[test]
-fn a_request_that_turns_out_long_takes_effect_once() {
+#[ignore = "ci"]
+fn ci_a_request_that_turns_out_long_takes_effect_once() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
     // Both loops outlast what a group's worker spends on a script, and `keys` is never run there.

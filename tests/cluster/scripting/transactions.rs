@@ -96,7 +96,8 @@ fn exec_answers_null_if_and_only_if_a_watched_key_has_changed() {
 }
 
 #[test]
-fn readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost() {
+#[ignore = "ci"]
+fn ci_readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost() {
     const ROUNDS: usize = 30;
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
@@ -149,7 +150,8 @@ fn a_blocked_client_gets_only_what_the_whole_transaction_leaves() {
 }
 
 #[test]
-fn with_several_groups_a_transaction_keeps_to_one_slot_at_its_leader() {
+#[ignore = "ci"]
+fn ci_with_several_groups_a_transaction_keeps_to_one_slot_at_its_leader() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("k");
     let (client, stranger) = (&mut cluster.nodes[leader].connect(), &mut cluster.nodes[(leader + 1) % 3].connect());
@@ -167,6 +169,7 @@ fn with_several_groups_a_transaction_keeps_to_one_slot_at_its_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_watch_ends_when_its_slot_has_been_in_another_group() {
     let cluster = Cluster::start(3, &[]);
     let client = &mut cluster.nodes[cluster.leader_of("k")].connect();
@@ -181,7 +184,8 @@ fn a_watch_ends_when_its_slot_has_been_in_another_group() {
 }
 
 #[test]
-fn a_watch_ends_when_another_node_has_led() {
+#[ignore = "ci"]
+fn ci_a_watch_ends_when_another_node_has_led() {
     let cluster = Cluster::start(3, &["--groups", "1"]);
     let home = cluster.leader_of("k");
     let (mut early, mut late) = (cluster.nodes[home].connect(), cluster.nodes[home].connect());
@@ -219,6 +223,7 @@ fn a_transaction_of_plain_writes_answers_like_any_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn readers_never_see_half_of_a_transaction_of_plain_writes() {
     let cluster = Cluster::start(1, &["--appendfsync", "no", "--threads", "2"]);
     let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
@@ -241,6 +246,7 @@ fn readers_never_see_half_of_a_transaction_of_plain_writes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_transaction_that_walks_a_long_list_is_in_the_slow_log() {
     let cluster = Cluster::start(1, &["--slowlog-log-slower-than", "1000"]);
     let client = &mut cluster.nodes[0].connect();

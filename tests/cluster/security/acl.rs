@@ -21,7 +21,8 @@ fn request_for(row: &Row) -> String {
 }
 
 #[test]
-fn every_command_is_refused_without_auth_and_without_its_permission() {
+#[ignore = "ci"]
+fn ci_every_command_is_refused_without_auth_and_without_its_permission() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let rows = table::rows_and_subcommands().filter(|row| !matches!(row.run, Run::Container));

@@ -15,6 +15,7 @@ fn wait_closed(connection: &Connection) {
 }
 
 #[test]
+#[ignore = "long"]
 fn users_hold_on_all_nodes_and_survive_restarts() {
     let mut cluster = Cluster::start(3, &[]);
     std::thread::scope(|scope| {
@@ -42,7 +43,8 @@ fn users_hold_on_all_nodes_and_survive_restarts() {
 }
 
 #[test]
-fn rules_hold_in_transactions_scripts_and_functions_at_every_node() {
+#[ignore = "ci"]
+fn ci_rules_hold_in_transactions_scripts_and_functions_at_every_node() {
     let cluster = Cluster::start(3, PLAIN);
     let admin = &mut cluster.nodes[0].connect();
     let library = "#!lua name=l\nredis.register_function('f', function(_, words) return redis.call(unpack(words)) end)";
@@ -76,7 +78,8 @@ fn rules_hold_in_transactions_scripts_and_functions_at_every_node() {
 }
 
 #[test]
-fn taking_access_away_reaches_open_connections_on_all_nodes() {
+#[ignore = "ci"]
+fn ci_taking_access_away_reaches_open_connections_on_all_nodes() {
     let cluster = Cluster::start(3, PLAIN);
     let admin = &mut cluster.nodes[0].connect();
     check(admin, &[("ACL SETUSER app on >sesame +@all ~* &*", "OK")]);
@@ -97,7 +100,8 @@ fn taking_access_away_reaches_open_connections_on_all_nodes() {
 }
 
 #[test]
-fn an_acl_file_is_loaded_at_founding_on_request_and_when_it_has_changed() {
+#[ignore = "ci"]
+fn ci_an_acl_file_is_loaded_at_founding_on_request_and_when_it_has_changed() {
     let mut cluster = Cluster::prepare(1, &[]);
     let path = cluster.directory().join("users.acl");
     let write =
@@ -129,7 +133,8 @@ fn an_acl_file_is_loaded_at_founding_on_request_and_when_it_has_changed() {
 }
 
 #[test]
-fn a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_saved() {
+#[ignore = "ci"]
+fn ci_a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_saved() {
     let mut cluster = Cluster::prepare(2, &[]);
     let path = cluster.directory().join("users.acl");
     let ops = "user ops on >sesame +@all";
@@ -150,6 +155,7 @@ fn a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_save
 }
 
 #[test]
+#[ignore = "long"]
 fn founders_share_their_users_and_a_joiner_takes_the_clusters() {
     let flags = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     let mut cluster = Cluster::prepare(3, &flags("--requirepass nodes --user default off --user ops on >sesame +@all"));

@@ -60,6 +60,7 @@ fn valkey_answers_as_the_transcript_says() {
 }
 
 #[test]
+#[ignore = "long"]
 fn database_rules_hold_at_every_node_and_at_a_proxy() {
     let cluster = Cluster::start(3, PLAIN);
     let proxy = start_proxy(&cluster, &[]);

@@ -23,7 +23,8 @@ fn check_starts_without_password(node: &mut Node) {
 }
 
 #[test]
-fn a_member_refuses_to_start_without_its_password_unless_the_flag_removes_it() {
+#[ignore = "ci"]
+fn ci_a_member_refuses_to_start_without_its_password_unless_the_flag_removes_it() {
     let mut cluster = start_with_password(2);
     let file = cluster.directory().join("file.toml");
     let node = &mut cluster.nodes[1];
@@ -47,7 +48,8 @@ fn a_member_refuses_to_start_without_its_password_unless_the_flag_removes_it() {
 }
 
 #[test]
-fn a_member_that_release_0_1_left_without_a_record_asks_its_peers() {
+#[ignore = "ci"]
+fn ci_a_member_that_release_0_1_left_without_a_record_asks_its_peers() {
     let mut cluster = Cluster::prepare(2, &["--requirepass", "sesame"]);
     cluster.nodes[0].set_environment("_KVORUM_LEVEL", "1");
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -62,7 +64,8 @@ fn a_member_that_release_0_1_left_without_a_record_asks_its_peers() {
 }
 
 #[test]
-fn config_set_decides_whether_the_next_start_needs_a_password() {
+#[ignore = "ci"]
+fn ci_config_set_decides_whether_the_next_start_needs_a_password() {
     let mut cluster = start_with_password(2);
     let node = &mut cluster.nodes[1];
     let mut operator = node.connect();

@@ -101,7 +101,8 @@ fn answer_to_hello(node: &Node, version: u8) -> Vec<u8> {
 }
 
 #[test]
-fn neither_a_password_nor_the_cluster_key_crosses_the_wire() {
+#[ignore = "ci"]
+fn ci_neither_a_password_nor_the_cluster_key_crosses_the_wire() {
     let (cluster, recordings) = recorded_cluster();
     for node in &cluster.nodes {
         assert_eq!(log_in(node, PASSWORD).call(&["SET", "key", "a visible value"]).unwrap().text(), "OK");
@@ -116,7 +117,8 @@ fn neither_a_password_nor_the_cluster_key_crosses_the_wire() {
 }
 
 #[test]
-fn a_caller_that_repeats_a_recording_learns_nothing_and_changes_nothing() {
+#[ignore = "ci"]
+fn ci_a_caller_that_repeats_a_recording_learns_nothing_and_changes_nothing() {
     let (cluster, recordings) = recorded_cluster();
     let recordings = recordings.lock().clone();
     let (mut greetings, mut calls) = (0, 0);
@@ -161,6 +163,7 @@ fn a_caller_without_the_key_or_the_password_is_told_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_with_another_password_hears_of_its_removal_by_the_key() {
     let mut cluster = Cluster::prepare(4, &[&["--requirepass", PASSWORD, "--groups", "1"], &AT_EASE[..]].concat());
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -179,7 +182,8 @@ fn a_member_with_another_password_hears_of_its_removal_by_the_key() {
 }
 
 #[test]
-fn what_logs_in_a_restricted_client_lets_no_node_join() {
+#[ignore = "ci"]
+fn ci_what_logs_in_a_restricted_client_lets_no_node_join() {
     for password in ["", PASSWORD] {
         let mut cluster = Cluster::prepare(1, &["--requirepass", password]);
         cluster.nodes[0].start();
@@ -210,6 +214,7 @@ fn an_invited_node_that_answers_like_release_0_1_is_not_sent_the_password() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_upgraded_cluster_gets_a_key_and_demands_it() {
     let flags = [&["--requirepass", PASSWORD], &AT_EASE[..]].concat();
     let mut cluster = Cluster::prepare(2, &flags);
@@ -236,7 +241,8 @@ fn an_upgraded_cluster_gets_a_key_and_demands_it() {
 }
 
 #[test]
-fn a_redis_at_a_peers_address_is_named_and_sent_no_password() {
+#[ignore = "ci"]
+fn ci_a_redis_at_a_peers_address_is_named_and_sent_no_password() {
     for (program, password) in [("redis-server-7.4", ""), ("redis-server-8.8", "theirs"), ("valkey-server", "theirs")] {
         let Some(redis) = Oracle::start_known(program, &["--requirepass", password]) else { continue };
         let (port, recordings) = (free_ports(1)[0], Recordings::default());

@@ -23,6 +23,7 @@ const UNKNOWN: &str = "ERR unknown command";
 const UNKNOWN_IN_SCRIPT: &str = "ERR Unknown Redis command called from script";
 
 #[test]
+#[ignore = "long"]
 fn leaders_followers_and_joiners_know_commands_by_their_new_names_alone() {
     let mut cluster = Cluster::prepare(2, FLAGS);
     let address = cluster.nodes[0].address().to_string();

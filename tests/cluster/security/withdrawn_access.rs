@@ -30,7 +30,8 @@ fn only(password: &str, node: &Node, cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn requirepass_replaces_the_password_of_a_user_line_for_good() {
+#[ignore = "ci"]
+fn ci_requirepass_replaces_the_password_of_a_user_line_for_good() {
     let directory = tempfile::tempdir().unwrap();
     let (mut node, file) = start(directory.path(), &format!("requirepass first\n{DEFAULT_LINE}\nuser old on >sesame"));
     only("first", &node, &[("CONFIG SET requirepass second", "OK")]);
@@ -52,7 +53,8 @@ fn requirepass_replaces_the_password_of_a_user_line_for_good() {
 }
 
 #[test]
-fn the_password_of_a_removed_default_line_gives_way_to_requirepass() {
+#[ignore = "ci"]
+fn ci_the_password_of_a_removed_default_line_gives_way_to_requirepass() {
     let directory = tempfile::tempdir().unwrap();
     let (mut node, file) = start(directory.path(), DEFAULT_LINE);
     let client = &mut node.connect();
@@ -94,7 +96,8 @@ fn acl_can_remove_requirepass_and_a_restart_does_not_bring_it_back() {
 }
 
 #[test]
-fn an_acl_file_that_is_emptied_or_dropped_does_not_leave_its_users_behind() {
+#[ignore = "ci"]
+fn ci_an_acl_file_that_is_emptied_or_dropped_does_not_leave_its_users_behind() {
     let directory = tempfile::tempdir().unwrap();
     let users = directory.path().join("users.acl");
     fs::write(&users, "user app on >sesame").unwrap();
@@ -122,6 +125,7 @@ fn a_rewrite_is_refused_if_an_included_file_would_bring_a_user_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn three_nodes_that_are_one_server_change_their_password_together() {
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--requirepass", "first"]);
     cluster.nodes.iter_mut().for_each(Node::start);

@@ -6,7 +6,8 @@ use crate::harness::tls::{Authority, Site, large_value};
 use crate::harness::{Cluster, LONG_WAIT, encode};
 
 #[test]
-fn a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
+#[ignore = "ci"]
+fn ci_a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
     let site = Site::generate();
     let (foreign, ours) = (Authority::generate(), &site.authority);
     let callers = [Some(ours.issue()), None, Some(foreign.issue()), Some(foreign.own()), Some(ours.issue_expired())];
@@ -31,7 +32,8 @@ fn a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
 }
 
 #[test]
-fn large_values_and_pipelines_arrive_whole_at_a_client_that_reads_late() {
+#[ignore = "ci"]
+fn ci_large_values_and_pipelines_arrive_whole_at_a_client_that_reads_late() {
     let site = Site::generate();
     let cluster = site.start(1, &[]);
     let (mut client, value) = (site.connect(&cluster.nodes[0]), large_value(8));
@@ -98,7 +100,8 @@ fn an_unfinished_handshake_counts_as_a_client_until_its_time_is_up() {
 }
 
 #[test]
-fn a_client_that_connected_while_the_cluster_formed_is_served_on_the_same_connection() {
+#[ignore = "ci"]
+fn ci_a_client_that_connected_while_the_cluster_formed_is_served_on_the_same_connection() {
     let site = Site::generate();
     let mut cluster = Cluster::prepare(2, &[]);
     site.launch(&mut cluster.nodes[0]);

@@ -9,7 +9,8 @@ use crate::harness::tls::{Authority, Site};
 use crate::harness::{Cluster, LONG_WAIT, eventually, skip};
 
 #[test]
-fn a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arranged() {
+#[ignore = "ci"]
+fn ci_a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arranged() {
     let site = Site::generate();
     let upper = site.authority.delegate(2200);
     let lower = upper.delegate(2100);

@@ -43,6 +43,7 @@ async fn at_a_hinted_address_the_certificate_must_be_valid_for_the_registered_na
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_found_join_and_meet_over_tls() {
     let site = Site::generate();
     let flags = ["--cluster-enabled", "no", "--tls-auth-clients", "no"];
@@ -65,6 +66,7 @@ fn nodes_found_join_and_meet_over_tls() {
 }
 
 #[test]
+#[ignore = "long"]
 fn busy_workers_replicate_and_forward_over_tls_links_of_their_own() {
     let site = Site::generate();
     let cluster = site.start(2, &["--cluster-enabled", "no", "--threads", "2", "--log-level", "debug"]);
@@ -90,6 +92,7 @@ fn a_node_with_a_foreign_certificate_cannot_join() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_existing_cluster_keeps_its_data_when_tls_is_turned_on() {
     let site = Site::generate();
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no"]);

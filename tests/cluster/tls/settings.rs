@@ -81,7 +81,8 @@ fn operator_commands_verify_the_node_and_present_a_certificate() {
 }
 
 #[test]
-fn one_self_signed_certificate_is_enough() {
+#[ignore = "ci"]
+fn ci_one_self_signed_certificate_is_enough() {
     let site = Site::generate();
     site.install("tls", &site.authority.own());
     let mut cluster = Cluster::prepare(2, &[]);
@@ -91,7 +92,8 @@ fn one_self_signed_certificate_is_enough() {
 }
 
 #[test]
-fn nodes_can_have_separate_certificates_as_servers_and_as_clients() {
+#[ignore = "ci"]
+fn ci_nodes_can_have_separate_certificates_as_servers_and_as_clients() {
     let site = Site::generate();
     for (name, purpose) in [("tls", ExtendedKeyUsagePurpose::ServerAuth), ("out", ExtendedKeyUsagePurpose::ClientAuth)]
     {

@@ -16,6 +16,7 @@ fn wait_for_equal_replicas(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn logged_writes_are_the_same_on_every_replica_and_after_a_replay() {
     let mut cluster = Cluster::start(3, &[]);
     for (line, expected) in [

@@ -107,6 +107,7 @@ fn a_waiter_is_not_closed_for_being_idle() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_waiter_follows_a_hand_over_and_a_slot_move() {
     let cluster = Cluster::start(3, &[]);
     let wait_through = |change: &dyn Fn(usize)| {
@@ -130,6 +131,7 @@ fn a_waiter_follows_a_hand_over_and_a_slot_move() {
 }
 
 #[test]
+#[ignore = "long"]
 fn consumers_with_short_timeouts_get_every_element_once() {
     const JOBS: usize = 300;
     let cluster = Cluster::start(3, &[]);
@@ -167,7 +169,8 @@ fn logged_ops(node: &Node) -> usize {
 }
 
 #[test]
-fn a_write_logs_attempts_only_for_the_waiters_that_it_serves() {
+#[ignore = "ci"]
+fn ci_a_write_logs_attempts_only_for_the_waiters_that_it_serves() {
     const WAITERS: usize = 40;
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -248,6 +251,7 @@ fn a_consumer_that_claims_is_woken_by_a_release_and_by_the_passing_of_time() {
 
 /// Each node has one worker, which sees its clients' requests and closes in the order in which they happened.
 #[test]
+#[ignore = "long"]
 fn a_client_that_has_gone_takes_nothing_from_the_next_push() {
     let cluster =
         Cluster::start(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "1", "--threads", "1"]].concat());

@@ -68,6 +68,7 @@ fn copy(connection: &mut Connection, way: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_filter_forgets_no_item_and_keeps_its_rate_through_growth_and_copies() {
     let (cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
     let connection = &mut cluster.nodes[0].connect();

@@ -103,7 +103,8 @@ fn each_type_works_with_transactions_scripts_generic_commands_and_its_acl_catego
 }
 
 #[test]
-fn each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
+#[ignore = "ci"]
+fn ci_each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
     let check_all = |cluster: &Cluster| {
         let client = &mut cluster.nodes[0].connect();
         KINDS.iter().for_each(|kind| kind.check(client, &kind.key()));
@@ -128,6 +129,7 @@ fn each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_and_payloads_are_refused_while_a_node_of_release_0_3_is_a_member() {
     let (source, mut cluster) = (Cluster::start(1, PLAIN), Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat()));
     start_as(&mut cluster.nodes[0], Build::Current);

@@ -8,6 +8,7 @@ fn say(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_repeated_request_adds_nothing_after_a_failover_or_a_restore() {
     let mut cluster = Cluster::start(3, &[]);
     say(&cluster, "XGROUP CREATE s g 0 MKSTREAM");

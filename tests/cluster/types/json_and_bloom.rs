@@ -6,7 +6,8 @@ use crate::harness::requests::check_contains;
 use crate::harness::{Cluster, Connection};
 
 #[test]
-fn input_beyond_a_limit_is_refused_and_changes_nothing() {
+#[ignore = "ci"]
+fn ci_input_beyond_a_limit_is_refused_and_changes_nothing() {
     let cluster = Cluster::start(1, PLAIN);
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     let long = "x".repeat(1 << 20);
@@ -40,7 +41,8 @@ fn an_ordinary_regular_expression_can_search_megabytes_of_strings() {
 }
 
 #[test]
-fn a_command_with_many_keys_pays_for_its_pattern_once() {
+#[ignore = "ci"]
+fn ci_a_command_with_many_keys_pays_for_its_pattern_once() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
     let (path, keys) = (r#"$[?(@.m=~"(?i)^[a-z]+@[a-z.]+$")].n"#, (0..3000).map(|key| format!("u{key}")));
     let set_all = |path: &str, value: &str| {
@@ -128,7 +130,8 @@ fn resp3_replies_have_native_types() {
 }
 
 #[test]
-fn writes_payloads_and_acl_rules_are_refused_while_a_node_of_release_0_2_is_a_member() {
+#[ignore = "ci"]
+fn ci_writes_payloads_and_acl_rules_are_refused_while_a_node_of_release_0_2_is_a_member() {
     let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release02);

@@ -77,6 +77,7 @@ fn random_change(target: &mut Value, path: &str, dice: &mut Dice) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_document_follows_its_model_through_random_changes_and_a_restart() {
     let (mut cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
     let (mut connection, mut model) = (cluster.nodes[0].connect(), Value::Null);

@@ -213,6 +213,7 @@ fn ask(connection: &mut Connection, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn random_paths_find_and_change_the_same_values_as_in_a_model() {
     let (cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
     let (connection, mut match_count, mut spread_count) = (&mut cluster.nodes[0].connect(), 0, 0);

@@ -24,6 +24,7 @@ fn run_script(connection: &mut Connection, script: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_query_holds_up_only_the_writes_and_searches_of_its_own_index() {
     const WRITE_COUNT: usize = 12_000;
     let cluster = Cluster::start(1, PLAIN);
@@ -62,7 +63,8 @@ fn a_slow_query_holds_up_only_the_writes_and_searches_of_its_own_index() {
 }
 
 #[test]
-fn writers_that_have_waited_for_a_slow_query_go_on_and_are_indexed() {
+#[ignore = "ci"]
+fn ci_writers_that_have_waited_for_a_slow_query_go_on_and_are_indexed() {
     let cluster = Cluster::start(1, PLAIN);
     let [client, slow] = &mut [(); 2].map(|()| connect(&cluster.nodes[0]));
     check(client, &[("FT.CREATE big PREFIX 1 b: SCHEMA t TAG", "OK")]);
@@ -97,12 +99,14 @@ fn check_reductions(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn groups_reduce_their_own_rows_and_series_to_one_exact_result() {
     check_reductions(&Cluster::start(3, &[&AT_EASE[..], &["--groups", "3"]].concat()));
 }
 
 #[test]
 #[cfg(debug_assertions)]
+#[ignore = "long"]
 fn the_origin_reduces_while_a_member_runs_release_0_4() {
     use crate::harness::builds::{Build, start_cluster};
 
@@ -110,6 +114,7 @@ fn the_origin_reduces_while_a_member_runs_release_0_4() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_samples_in_one_command_make_no_snapshot_due() {
     let cluster = Cluster::start(1, PLAIN);
     let client = &mut connect(&cluster.nodes[0]);
@@ -126,6 +131,7 @@ fn many_samples_in_one_command_make_no_snapshot_due() {
 }
 
 #[test]
+#[ignore = "long"]
 fn late_samples_leave_the_same_buckets_in_one_command_and_in_a_pipeline() {
     let cluster = Cluster::start(1, PLAIN);
     let (client, mut dice) = (&mut connect(&cluster.nodes[0]), Dice::new(84));
@@ -176,6 +182,7 @@ fn the_longest_stretch_names_its_command_until_the_statistics_are_reset() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
     let cluster = Cluster::start(3, &[PLAIN, &AT_EASE].concat());
     let leader = &mut connect(&cluster.nodes[cluster.leader_of("absent")]);
@@ -199,6 +206,7 @@ fn many_names(count: usize) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
     let (keys, large) = (many_names(40_000), "v".repeat(20_000));
     for groups in ["1", "2"] {
@@ -217,6 +225,7 @@ fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
     let (cluster, names) = (Cluster::start(3, &[PLAIN, &AT_EASE].concat()), many_names(20_000));
     for node in &cluster.nodes {
@@ -238,7 +247,8 @@ fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
 }
 
 #[test]
-fn waiters_with_many_keys_are_served_in_order_and_leave_nothing() {
+#[ignore = "ci"]
+fn ci_waiters_with_many_keys_are_served_in_order_and_leave_nothing() {
     let (cluster, names) = (Cluster::start(1, PLAIN), many_names(20_000));
     let [mut first, mut second, mut other] = [(); 3].map(|()| connect(&cluster.nodes[0]));
     std::thread::scope(|scope| {
@@ -253,6 +263,7 @@ fn waiters_with_many_keys_are_served_in_order_and_leave_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reads_that_keep_only_some_of_their_input_give_the_whole_answer() {
     let cluster = Cluster::start(1, PLAIN);
     let client = &mut connect(&cluster.nodes[0]);

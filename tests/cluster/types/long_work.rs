@@ -17,6 +17,7 @@ fn fill_expiring(connection: &mut Connection, key: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_due_fields_are_removed_in_steps_that_no_command_can_see() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--notify-keyspace-events", "Eh"]);
     let (mut connection, mut events) = (cluster.nodes[0].connect(), cluster.nodes[0].connect());

@@ -25,6 +25,7 @@ fn reads_and_watches_see_what_a_rule_does_in_another_key_slot() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rules_are_replayed_exactly_over_snapshots_that_were_taken_among_their_writes() {
     let mut cluster = Cluster::start(1, &[PLAIN, SMALL_FILES].concat());
     let for_all =
@@ -51,7 +52,8 @@ fn rules_are_replayed_exactly_over_snapshots_that_were_taken_among_their_writes(
 }
 
 #[test]
-fn such_rules_keep_the_cluster_at_one_group_and_are_named() {
+#[ignore = "ci"]
+fn ci_such_rules_keep_the_cluster_at_one_group_and_are_named() {
     let mut cluster = Cluster::start(1, &[STEADY, &["--replicas", "1"]].concat());
     let client = &mut connect(&cluster.nodes[0]);
     assert_eq!(say(client, RULE), "OK ; OK ; OK");

@@ -37,6 +37,7 @@ fn one_node(count: usize) -> (Cluster, Connection) {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_and_proxy_answers_for_the_whole_cluster_in_both_modes() {
     for mode in [PLAIN, &[]] {
         let cluster = three_groups(mode);
@@ -85,6 +86,7 @@ fn sortable_fields_of_hashes_are_sorted_and_grouped_in_lower_case() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart() {
     let mut cluster = three_groups(PLAIN);
     check(&mut connect(&cluster.nodes[0]), &[(CREATE, "OK")]);
@@ -121,6 +123,7 @@ fn a_search_sees_each_acknowledged_write_through_a_move_a_failover_and_a_restart
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_node_is_neither_ready_nor_given_leaderships_before_it_has_its_indexes() {
     let mut cluster = three_groups(&[]);
     check(&mut connect(&cluster.nodes[0]), &[(CREATE, "OK")]);
@@ -152,7 +155,8 @@ fn a_restarted_node_is_neither_ready_nor_given_leaderships_before_it_has_its_ind
 }
 
 #[test]
-fn definitions_are_altered_renamed_and_flushed() {
+#[ignore = "ci"]
+fn ci_definitions_are_altered_renamed_and_flushed() {
     let (cluster, mut client) = one_node(3);
     check(
         &mut client,
@@ -183,7 +187,8 @@ fn definitions_are_altered_renamed_and_flushed() {
 }
 
 #[test]
-fn the_searches_of_a_transaction_see_one_state_in_all_their_indexes() {
+#[ignore = "ci"]
+fn ci_the_searches_of_a_transaction_see_one_state_in_all_their_indexes() {
     let (cluster, mut client) = one_node(0);
     check(&mut client, &[("FT.CREATE j PREFIX 1 e: SCHEMA n NUMERIC", "OK")]);
     let mut writer = connect(&cluster.nodes[0]);
@@ -204,6 +209,7 @@ fn the_searches_of_a_transaction_see_one_state_in_all_their_indexes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_values_and_large_results_arrive_whole() {
     let cluster = three_groups(PLAIN);
     let client = &mut connect(&cluster.nodes[0]);
@@ -226,6 +232,7 @@ fn large_values_and_large_results_arrive_whole() {
 }
 
 #[test]
+#[ignore = "long"]
 fn normalized_scores_are_relative_to_the_best_match_of_all_groups() {
     let cluster = three_groups(PLAIN);
     let client = &mut connect(&cluster.nodes[0]);
@@ -352,7 +359,8 @@ fn cursors_take_at_most_half_of_the_memory_for_clients() {
 }
 
 #[test]
-fn no_index_is_created_while_a_member_runs_release_0_3() {
+#[ignore = "ci"]
+fn ci_no_index_is_created_while_a_member_runs_release_0_3() {
     let cluster = start_cluster(&[Build::Current, Build::Release03]);
     check(
         &mut connect(&cluster.nodes[0]),

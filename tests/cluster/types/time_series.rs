@@ -75,6 +75,7 @@ fn draw_query(model: &BTreeMap<i64, i64>, end: usize, dice: &mut Dice) -> (Strin
 }
 
 #[test]
+#[ignore = "long"]
 fn a_series_and_its_destination_follow_a_model_in_transactions_and_scripts_too() {
     let cluster = Cluster::start(1, PLAIN);
     let (client, dice) = (&mut cluster.nodes[0].connect(), &mut Dice::new(SEED));
@@ -128,7 +129,8 @@ fn a_transaction_sees_and_announces_what_its_writes_do_to_keys_that_they_do_not_
 }
 
 #[test]
-fn limits_are_refused() {
+#[ignore = "ci"]
+fn ci_limits_are_refused() {
     let cluster = Cluster::start(1, PLAIN);
     let client = &mut cluster.nodes[0].connect();
     check_contains(client, &[("TS.CREATE a", "OK"), ("TS.CREATE b", "OK")]);
@@ -153,7 +155,8 @@ fn limits_are_refused() {
 }
 
 #[test]
-fn madd_is_split_among_groups_and_answers_in_the_order_of_its_samples() {
+#[ignore = "ci"]
+fn ci_madd_is_split_among_groups_and_answers_in_the_order_of_its_samples() {
     let cluster = Cluster::start(2, &[&AT_EASE[..], PLAIN, &["--groups", "4"]].concat());
     let client = &mut cluster.nodes[1].connect();
     let keys = ["a", "b", "c", "d", "e", "f"];

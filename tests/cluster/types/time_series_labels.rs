@@ -29,6 +29,7 @@ fn expect(connection: &mut Connection, cases: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_node_and_proxy_answers_for_the_whole_cluster_in_cluster_mode_too() {
     let cluster = three_groups(&[]);
     let (proxy, odd) = (start_proxy(&cluster, &[]), (11..30).step_by(2).map(|number| format!("s:{number}")));
@@ -41,6 +42,7 @@ fn every_node_and_proxy_answers_for_the_whole_cluster_in_cluster_mode_too() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_query_sees_each_acknowledged_write_once_through_a_move_a_failover_and_a_restart() {
     let (mut cluster, mut number) = (three_groups(PLAIN), 100);
     let mut write_and_find = |node: &Node| {

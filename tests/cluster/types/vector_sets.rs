@@ -5,6 +5,7 @@ use crate::harness::{Cluster, LONG_WAIT, eventually};
 const FILL: &str = "for n = 1, 8200 do redis.call('VADD', KEYS[1], 'VALUES', 2, n, 4000, n, 'NOQUANT', 'M', 4) end";
 
 #[test]
+#[ignore = "long"]
 fn a_search_starts_a_graph_that_hides_no_write_counts_as_memory_and_goes_with_its_key() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no", "--appendfsync", "no"]);
     let mut connection = cluster.nodes[0].connect();

@@ -71,6 +71,7 @@ fn payload_of_level_3() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_writes_are_refused_beside_release_0_2_and_its_log_replays_as_it_ran() {
     let (payload, mut cluster) = (payload_of_level_3(), start_cluster(&[Build::Current, Build::Release02]));
     // Each release leads one of the tags.

@@ -147,72 +147,86 @@ fn every_write_of_the_table_is_driven() {
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_strings_stay_within_their_bounds() {
     check_all("string");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_lists_stay_within_their_bounds() {
     check_all("list");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_hashes_stay_within_their_bounds() {
     check_all("hash");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_sets_stay_within_their_bounds() {
     check_all("set");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_sorted_sets_stay_within_their_bounds() {
     check_all("zset");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_places_stay_within_their_bounds() {
     check_all("geo");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_streams_stay_within_their_bounds() {
     check_all("stream");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_top_k_sketches_and_t_digests_stay_within_their_bounds() {
     check_all("top-k");
     check_all("t-digest");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_bloom_filters_stay_within_their_bounds() {
     check_all("bloom");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_cuckoo_filters_stay_within_their_bounds() {
     check_all("cuckoo");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_count_min_sketches_stay_within_their_bounds() {
     check_all("count-min");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_vector_sets_stay_within_their_bounds() {
     check_all("vector_set");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_time_series_stay_within_their_bounds() {
     check_all("series");
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_of_documents_stay_within_their_bounds() {
     check_all("json");
 }

@@ -95,6 +95,7 @@ fn draw_pipeline(dice: &mut Dice, now: u64, name_count: usize, value_bytes_max: 
 }
 
 #[test]
+#[ignore = "long"]
 fn runs_leave_the_same_data_positions_replies_and_events_as_single_ops() {
     let cases = [(20, 10), (1500, 0), (100_000, 64), (300, 66), (3000, 2500)];
     for (seed, (name_count, value_bytes_max)) in (0..).zip(cases) {

@@ -89,7 +89,8 @@ fn hand_overs(topology: &Topology) -> (usize, Vec<String>) {
 }
 
 #[test]
-fn a_node_that_leaves_leads_its_group_until_that_is_dissolved() {
+#[ignore = "ci"]
+fn ci_a_node_that_leaves_leads_its_group_until_that_is_dissolved() {
     for (nodes, number) in [(4, 1), (4, 4), (5, 2), (2, 1)] {
         let mut topology = fixture_topology(nodes, 0, 3);
         drain(&mut topology, number, None);

@@ -352,7 +352,8 @@ fn no_group_is_made_for_a_node_that_is_given_up_nor_with_too_few_replicas() {
 }
 
 #[test]
-fn a_node_that_joins_gets_a_group_with_its_share_of_slots_and_gives_them_back_when_it_leaves() {
+#[ignore = "ci"]
+fn ci_a_node_that_joins_gets_a_group_with_its_share_of_slots_and_gives_them_back_when_it_leaves() {
     let mut topology = fixture_topology(3, 0, 3);
     join(&mut topology, 4);
     let soon = Situation { quiet: false, ..at_rest(&topology) };
@@ -402,6 +403,7 @@ fn a_group_that_lost_its_initializer_before_it_had_a_leader_is_made_anew() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
+    #[ignore = "long"]
     fn every_plan_ends_in_an_even_cluster(
         nodes in 1_u8..8, joins in 0_u8..5, groups in 0_u32..12, factor in 1_u32..5,
         leaves in prop::collection::btree_set(1_u8..13, 0..4), lost in prop::collection::btree_set(1_u8..13, 0..2)
@@ -449,6 +451,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_plan_that_is_shown_lets_go_of_what_an_operator_has_placed_as_carrying_it_out_does() {
     let mut topology = fixture_topology(2, 2, 2);
     let (first, to) = (topology.next_move(), GroupId(2));

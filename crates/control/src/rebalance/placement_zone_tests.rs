@@ -67,7 +67,8 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(48) })]
 
     #[test]
-    fn no_step_of_founding_growth_removal_or_repair_gives_up_the_spread((layout, factor) in clusters(), groups in 0_u32..9) {
+    #[ignore = "ci"]
+    fn ci_no_step_of_founding_growth_removal_or_repair_gives_up_the_spread((layout, factor) in clusters(), groups in 0_u32..9) {
         let mut topology = founded(&layout, groups, factor);
         prop_assert!(survives_any_zone(&topology), "{:?}", voter_zones(&topology));
         for (number, zone) in (101..=102).zip(layout.chars()) {
@@ -83,7 +84,8 @@ proptest! {
     }
 
     #[test]
-    fn groups_spread_when_zones_are_named_and_when_a_lost_zone_returns((layout, factor) in clusters(), groups in 0_u32..9) {
+    #[ignore = "ci"]
+    fn ci_groups_spread_when_zones_are_named_and_when_a_lost_zone_returns((layout, factor) in clusters(), groups in 0_u32..9) {
         let mut topology = named(fixture_topology(layout.len(), groups, factor), &layout);
         let numbers_in = |zone| (1..).zip(layout.chars()).filter(move |(_, own)| *own == zone).map(|(number, _)| number);
         for given_up in [false, true, false] {

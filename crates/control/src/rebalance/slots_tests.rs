@@ -76,7 +76,8 @@ fn ranges(topology: &Topology) -> usize {
 }
 
 #[test]
-fn ranges_stay_few_while_nodes_come_and_go_under_load() {
+#[ignore = "ci"]
+fn ci_ranges_stay_few_while_nodes_come_and_go_under_load() {
     let (mut topology, crowded) = (fixture_topology(3, 0, 3), Unable { crowded: true, ..Unable::default() });
     let weights = SlotWeights::equal();
     for numbers in [[4, 5], [6, 7], [8, 9]] {
@@ -142,7 +143,8 @@ fn move_by_hand(topology: &mut Topology, slots: &BTreeSet<Slot>, to: GroupId) {
 }
 
 #[test]
-fn slots_placed_by_hand_stay_where_they_are_until_they_are_let_go_and_the_others_are_evened_out() {
+#[ignore = "ci"]
+fn ci_slots_placed_by_hand_stay_where_they_are_until_they_are_let_go_and_the_others_are_evened_out() {
     let mut topology = fixture_topology(3, 3, 3);
     let weights = SlotWeights::equal();
     let slots: BTreeSet<Slot> = topology.slots_of(GroupId(1)).take(200).collect();
@@ -172,7 +174,8 @@ fn slots_placed_by_hand_stay_where_they_are_until_they_are_let_go_and_the_others
 }
 
 #[test]
-fn a_group_that_goes_gives_up_what_was_placed_there_and_one_that_was_emptied_takes_it_if_need_be() {
+#[ignore = "ci"]
+fn ci_a_group_that_goes_gives_up_what_was_placed_there_and_one_that_was_emptied_takes_it_if_need_be() {
     let mut topology = fixture_topology(2, 2, 2);
     let weights = SlotWeights::equal();
     let own: BTreeSet<Slot> = topology.slots_of(GroupId(1)).collect();
@@ -224,6 +227,7 @@ fn little_data_and_few_requests_weigh_nothing() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
+    #[ignore = "long"]
     fn any_load_is_evened_out_as_far_as_slots_allow(
         groups in 1u32..6,
         fresh in 0usize..3,
@@ -319,7 +323,8 @@ fn a_group_that_is_short_of_disk_space_gets_no_slots_and_the_others_are_evened_o
 }
 
 #[test]
-fn an_operators_move_that_waits_for_disk_space_holds_up_no_other_and_what_he_empties_is_not_filled() {
+#[ignore = "ci"]
+fn ci_an_operators_move_that_waits_for_disk_space_holds_up_no_other_and_what_he_empties_is_not_filled() {
     let (mut topology, weights) = (fixture_topology(3, 3, 3), SlotWeights::equal());
     let all: BTreeSet<Slot> = topology.slots_of(GroupId(1)).collect();
     let most = all.iter().copied().take(300).collect();

@@ -164,6 +164,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn from_any_voters_changes_end_cost_no_last_spare_voter_and_wait_for_nobody_where_three_are_there() {
         for nodes in 1..=6 {
             for (leaving, away) in

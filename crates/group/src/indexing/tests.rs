@@ -329,6 +329,7 @@ fn draw_requests(dice: &mut Dice) -> Vec<(u8, String)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
     let seed_count = if std::env::var_os("KVORUM_TEST_LONG").is_some() { 100 } else { 3 };
     for seed in 0..seed_count {
@@ -386,6 +387,7 @@ fn a_slow_query_holds_up_only_its_own_index_and_in_the_end_its_writers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index_and_need_no_rebuild() {
     let mut replica = Replica::with_index(HASHES);
     replica.toggle(DOCUMENTS);

@@ -45,7 +45,8 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (tempfile::TempDir, NodeLo
 }
 
 #[test]
-fn the_log_passes_openrafts_conformance_suite() {
+#[ignore = "ci"]
+fn ci_the_log_passes_openrafts_conformance_suite() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(Suite::test_all(Builder)).expect("conforms");
 }

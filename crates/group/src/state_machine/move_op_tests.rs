@@ -130,6 +130,7 @@ fn seen(state: &GroupState) -> (SlotTable, (u64, u64), u64, Position, Timestamp)
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_that_begins_from_any_snapshot_comes_to_the_same_state() {
     let log = history();
     let whole = founded();
@@ -170,7 +171,8 @@ fn nothing_is_emptied_while_a_slot_waits_for_a_moves_outcome() {
 }
 
 #[test]
-fn a_whole_group_read_that_a_freeze_falls_into_is_noticed() {
+#[ignore = "ci"]
+fn ci_a_whole_group_read_that_a_freeze_falls_into_is_noticed() {
     // Both minimums must be reached, however a busy machine schedules the threads.
     const FREEZES_MIN: u64 = 20_000;
     const READS_MIN: u64 = 1_000;

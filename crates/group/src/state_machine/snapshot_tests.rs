@@ -142,7 +142,8 @@ async fn a_snapshot_is_sent_with_all_entries_that_its_sender_has_applied() {
 }
 
 #[tokio::test]
-async fn installing_a_snapshot_ends_a_running_build_without_an_error() {
+#[ignore = "ci"]
+async fn ci_installing_a_snapshot_ends_a_running_build_without_an_error() {
     let newer = Replica::new("new", 50);
     let snapshot = newer.snapshot().await;
     for _ in 0..5 {
@@ -233,6 +234,7 @@ async fn a_snapshot_that_found_no_space_waits_for_its_turn_however_full_the_log_
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_snapshot_takes_no_rests_while_the_log_is_full() {
     let mut replica = Replica::on(Arc::new(MemoryDisk::default()), "k", 50);
     replica.store.turns = SnapshotTurns::new(1);
@@ -331,6 +333,7 @@ async fn fail_build(operation: u64, fault: Fault) -> (MemoryDisk, Replica, u64, 
 
 /// § This includes a kill between the new file's rename and the old file's removal.
 #[tokio::test]
+#[ignore = "long"]
 async fn a_start_after_a_kill_at_any_operation_of_a_build_leaves_one_snapshot() {
     for operation in 1.. {
         // The build's result is ignored, since a killed process reports nothing.
@@ -362,6 +365,7 @@ async fn a_newest_snapshot_that_does_not_load_costs_no_older_one() {
 
 /// § After a crash the replica has the snapshot that was published last, whole, or the one that was being published.
 #[tokio::test]
+#[ignore = "long"]
 async fn a_disk_that_fails_at_any_operation_of_a_build_leaves_a_whole_snapshot() {
     for fault in FAULTS {
         for operation in 1.. {
@@ -384,6 +388,7 @@ async fn a_disk_that_fails_at_any_operation_of_a_build_leaves_a_whole_snapshot()
 
 /// § The same holds for an install, here of a snapshot that comes with an entry that empties the group.
 #[tokio::test]
+#[ignore = "long"]
 async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapshot() {
     for fault in FAULTS {
         for operation in 1.. {

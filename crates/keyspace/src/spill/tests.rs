@@ -192,7 +192,8 @@ fn a_damaged_string_is_never_returned() {
 }
 
 #[test]
-fn spilling_and_fetching_change_no_size_and_no_digest() {
+#[ignore = "ci"]
+fn ci_spilling_and_fetching_change_no_size_and_no_digest() {
     let (mut cold, mut hot) = (Site::new(), Site::new());
     for seed in 0..200 {
         [&mut cold, &mut hot].into_iter().for_each(|site| site.change_at_random(seed));
@@ -208,7 +209,8 @@ fn spilling_and_fetching_change_no_size_and_no_digest() {
 }
 
 #[test]
-fn snapshots_and_moves_copy_cold_strings_and_leave_them_cold() {
+#[ignore = "ci"]
+fn ci_snapshots_and_moves_copy_cold_strings_and_leave_them_cold() {
     let (mut source, mut target, mut sent) = (Site::new(), Site::new(), None);
     for round in 0..12 {
         (0..12).for_each(|step| source.change_at_random(round * 12 + step));

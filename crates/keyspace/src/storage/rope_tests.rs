@@ -132,7 +132,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn edits_match_a_vector_and_leave_copies_alone(steps in steps()) {
+    #[ignore = "ci"]
+    fn ci_edits_match_a_vector_and_leave_copies_alone(steps in steps()) {
         let (mut value, mut model) = (SharedValue::from(Bytes::new()), Vec::new());
         let mut copies = Vec::new();
         for (step, seed) in steps.into_iter().zip(1u8..) {

@@ -53,6 +53,7 @@ fn change_at_random(bucket: &mut Bucket, keys: &[Vec<u8>], dice: &mut Dice) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
     let keys = TAGS.map(|tag| keys(&keyspace(), tag));
     let key_slots = TAGS.map(|tag| KeySlot::of_key(tag.as_bytes()));

@@ -77,7 +77,8 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 #[test]
-fn passes_over_a_bucket_that_changes_end_with_the_same_data() {
+#[ignore = "ci"]
+fn ci_passes_over_a_bucket_that_changes_end_with_the_same_data() {
     let mut pair = Pair::new();
     let mut chance = Chance(7);
     for round in 0..30 {
@@ -99,6 +100,7 @@ fn passes_over_a_bucket_that_changes_end_with_the_same_data() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_few_writes_to_each_sub_table_arrive_also_as_those_are_split_merged_and_exported_by_others() {
     let (mut pair, mut chance, mut snapshot) = (Pair::new(), Chance(11), None);
     for round in 0..900_u64 {

@@ -104,6 +104,7 @@ fn check_copies(
 }
 
 #[test]
+#[ignore = "long"]
 fn small_and_large_values_keep_their_shape_and_are_never_flattened() {
     let (source, moved, mut sent) = (owning(), empty(), None);
     for value_type in FURTHER_TYPES {

@@ -62,6 +62,7 @@ fn edit(tree: &mut Tree, model: &mut Vec<Vec<u8>>, dice: &mut Dice) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_tree_behaves_as_a_vector_and_its_clones_stay_as_they_were() {
     for seed in 0..6 {
         let (mut dice, mut tree, mut model) = (Dice::new(seed), Tree::EMPTY, Vec::new());

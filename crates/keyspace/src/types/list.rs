@@ -325,7 +325,8 @@ mod tests {
     }
 
     #[test]
-    fn a_list_behaves_as_a_vector() {
+    #[ignore = "ci"]
+    fn ci_a_list_behaves_as_a_vector() {
         let (mut list, mut model, mut dice) = (empty(), Vec::<Vec<u8>>::new(), Dice::new(1));
         let mut below = |bound: usize| dice.below(bound);
         for step in 0..6000 {

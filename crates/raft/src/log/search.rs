@@ -88,7 +88,8 @@ mod tests {
     use crate::log::{Disk, MemoryDisk};
 
     #[test]
-    fn a_batch_is_found_across_the_ends_of_steps_and_reads_and_only_with_its_salt() {
+    #[ignore = "ci"]
+    fn ci_a_batch_is_found_across_the_ends_of_steps_and_reads_and_only_with_its_salt() {
         let header = BatchHeader { lsn: 7, previous_crc: 0, durable_lsn: 6 };
         for offset in [5, STEP_BYTES - 27, STEP_BYTES + 5, READ_BYTES - 20, READ_BYTES + 4, READ_BYTES + 5] {
             for body_bytes in [0, 1, STEP_BYTES, 3 * STEP_BYTES - 500] {

@@ -266,6 +266,7 @@ async fn only_those_who_hold_segments_beyond_the_limit_pin_the_log() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_crash_at_any_byte_of_a_new_segment_is_survived() {
     let source = tempfile::tempdir().expect("a directory");
     drop(open(source.path()));
@@ -302,6 +303,7 @@ fn used(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_tail_torn_at_any_byte_of_the_last_batches_is_dropped_and_reported() {
     let source = tempfile::tempdir().expect("a directory");
     let whole = ten_entries(source.path()).await;

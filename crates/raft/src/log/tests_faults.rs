@@ -351,6 +351,7 @@ fn fail_everywhere_in(fsync: Fsync, fault: Fault, ends: [End; 3]) {
 
 /// This holds in every fsync mode, because unsynced data survives in the page cache.
 #[test]
+#[ignore = "long"]
 fn an_error_at_any_operation_loses_nothing_acknowledged() {
     for fsync in MODES {
         fail_everywhere(fsync, Fault::Error(io::ErrorKind::Other), End::Kill);
@@ -359,6 +360,7 @@ fn an_error_at_any_operation_loses_nothing_acknowledged() {
 
 /// After a failed sync, the next start finds the data in the page cache, and must not assume that it is durable.
 #[test]
+#[ignore = "long"]
 fn a_power_loss_after_an_error_and_a_start_loses_nothing_that_was_found() {
     let ends = [End::Kill, End::PowerLoss, End::PowerLoss];
     for fsync in MODES {
@@ -367,17 +369,20 @@ fn a_power_loss_after_an_error_and_a_start_loses_nothing_that_was_found() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
     fail_everywhere(Fsync::Always, Fault::Dead, End::PowerLoss);
 }
 
 #[test]
+#[ignore = "long"]
 fn without_fsync_a_killed_process_loses_nothing_acknowledged() {
     fail_everywhere(Fsync::EverySec, Fault::Dead, End::Kill);
     fail_everywhere(Fsync::No, Fault::Dead, End::Kill);
 }
 
 #[test]
+#[ignore = "long"]
 fn without_fsync_a_power_loss_takes_no_vote_no_membership_and_nothing_flushed() {
     fail_everywhere(Fsync::EverySec, Fault::Dead, End::PowerLoss);
     fail_everywhere(Fsync::No, Fault::Dead, End::PowerLoss);

@@ -183,7 +183,8 @@ fn many_results_pass_through_every_protected_call() {
 }
 
 #[test]
-fn finalizers_that_fail_at_the_limit_of_the_stack_do_no_harm() {
+#[ignore = "ci"]
+fn ci_finalizers_that_fail_at_the_limit_of_the_stack_do_no_harm() {
     // Each caught error of `redis.call` leaves a value with a finalizer.
     let source = "local function dive() string.find('abc', '(b)') pcall(dive) end
         local function churn(depth)

@@ -39,7 +39,8 @@ fn joined(parts: &'static str, count_max: usize) -> impl Strategy<Value = String
 }
 
 #[test]
-fn the_pattern_functions_agree_with_those_of_lua() {
+#[ignore = "ci"]
+fn ci_the_pattern_functions_agree_with_those_of_lua() {
     let scripts = Scripts::default();
     let program = script(&scripts, EXERCISE);
     let lua = Lua::new();

@@ -250,7 +250,8 @@ fn a_result_counts_shared_values_each_time() {
 }
 
 #[test]
-fn a_group_keeps_only_what_the_result_needs() {
+#[ignore = "ci"]
+fn ci_a_group_keeps_only_what_the_result_needs() {
     let (definition, slots) = (definition(SCHEMA), Slot::all().collect());
     let mut index = Index::new(definition.clone());
     (0..20_000).for_each(|n| index.put(Prepared::new(&definition, format!("{n:05}").into(), Hash(HASHES[n % 4].1))));

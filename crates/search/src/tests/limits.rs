@@ -40,6 +40,7 @@ fn an_oversized_query_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn too_many_expansions_or_result_bytes_are_an_error_and_not_a_partial_answer() {
     let mut index = numbered(1001);
     let expansions = "Limit exceeded: at most 100000 words and tags that a query expands to";

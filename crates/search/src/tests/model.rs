@@ -179,7 +179,8 @@ fn compare(chance: &mut Chance, model: &BTreeMap<String, Document>, groups: &[In
 }
 
 #[test]
-fn merged_searches_equal_a_scan_of_the_documents() {
+#[ignore = "ci"]
+fn ci_merged_searches_equal_a_scan_of_the_documents() {
     let seed_count = if std::env::var_os("KVORUM_TEST_LONG").is_some() { 100 } else { 3 };
     for seed in 0..seed_count {
         let (mut chance, mut model) = (Chance(seed), BTreeMap::new());

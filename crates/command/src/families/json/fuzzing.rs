@@ -43,7 +43,8 @@ fn empty_document() -> Document {
 }
 
 #[test]
-fn paths_and_documents_with_any_byte_left_out_are_read_or_refused() {
+#[ignore = "ci"]
+fn ci_paths_and_documents_with_any_byte_left_out_are_read_or_refused() {
     let input = include_bytes!("../../../../../tests/fuzz/corpus/json/filter");
     assert_eq!(check_json(input), Some(()));
     let read = (0..input.len()).filter_map(|at| check_json(&[&input[..at], &input[at + 1..]].concat()));

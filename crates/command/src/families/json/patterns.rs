@@ -182,7 +182,8 @@ mod tests {
 
     /// Nearly every byte leads to a new state of this pattern's DFA.
     #[test]
-    fn a_dfa_that_outgrows_its_limit_is_built_again_until_the_work_runs_out() {
+    #[ignore = "ci"]
+    fn ci_a_dfa_that_outgrows_its_limit_is_built_again_until_the_work_runs_out() {
         let (pattern, text) = ("a[ab]{24}c", random_text(&mut Dice::new(2), &["a", "b"], 50_000));
         for (first, expected) in [("a", true), ("b", false)] {
             let (mut patterns, string) = (Patterns::default(), format!("{text}{first}{}c", &text[..24]));

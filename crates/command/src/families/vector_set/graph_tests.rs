@@ -75,6 +75,7 @@ fn query(vector: &[u8]) -> Query<'_> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_graph_finds_most_of_what_a_scan_finds_in_every_quantization() {
     for quantization in QUANTIZATIONS {
         let (mut replica, filter, mut found_count) = (Replica::new(quantization), Filter::parse(b".n % 4").unwrap(), 0);
@@ -92,6 +93,7 @@ fn a_graph_finds_most_of_what_a_scan_finds_in_every_quantization() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_search_sees_every_write_however_far_the_graph_lags() {
     let (mut replica, mut walk_count) = (Replica::new(Quantization::Int8), 0);
     replica.catch_up(u64::MAX);
@@ -121,6 +123,7 @@ fn a_search_sees_every_write_however_far_the_graph_lags() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_graph_needs_room_is_rebuilt_for_another_set_and_goes_with_its_key() {
     let mut replica = Replica::new(Quantization::Int8);
     let (empty_bytes, vector) = (replica.catch_up(100_000), replica.draw());

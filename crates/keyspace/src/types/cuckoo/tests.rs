@@ -21,7 +21,8 @@ fn fingerprint(item: usize) -> Fingerprint {
 }
 
 #[test]
-fn no_item_is_lost_by_displacement_growth_deletion_or_compaction() {
+#[ignore = "ci"]
+fn ci_no_item_is_lost_by_displacement_growth_deletion_or_compaction() {
     let (mut has_shrunk, mut has_refused) = (false, false);
     for seed in 0..16 {
         let mut dice = Dice::new(seed);
@@ -76,7 +77,8 @@ fn a_compaction_that_runs_out_of_probes_keeps_every_item() {
 }
 
 #[test]
-fn a_filter_stops_growing_at_its_limits() {
+#[ignore = "ci"]
+fn ci_a_filter_stops_growing_at_its_limits() {
     let (few, many) = ((1 << 29, 2, 2), (4, 1, LAYER_COUNT_MAX));
     for (bucket_count, expansion, layer_count) in [few, many] {
         let mut filter = filter_of(Dimensions { bucket_count, bucket_size: 1, displacement_count: 1, expansion });

@@ -15,7 +15,8 @@ fn sketch(dimensions: Dimensions) -> TopK {
 }
 
 #[test]
-fn the_heap_follows_the_replies_and_ends_with_the_most_frequent_items() {
+#[ignore = "ci"]
+fn ci_the_heap_follows_the_replies_and_ends_with_the_most_frequent_items() {
     let (mut sketch, mut dice) = (sketch(Dimensions { k: 100, width: 800, depth: 5, decay: 0.9 }), Dice::new(SEED));
     let (mut counts, mut members) = (BTreeMap::<Vec<u8>, u32>::new(), BTreeSet::<Vec<u8>>::new());
     for _ in 0..20_000 {

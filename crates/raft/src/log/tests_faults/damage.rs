@@ -138,6 +138,7 @@ async fn a_value_that_looks_like_a_batch_does_not_turn_a_torn_tail_into_corrupti
 
 /// § A value in a torn batch may look like a batch at many offsets, each with a body that runs to the value's end.
 #[tokio::test]
+#[ignore = "long"]
 async fn what_looks_like_many_long_batches_hides_no_sound_one_and_holds_up_no_start() {
     const EACH_BYTES: usize = 128;
     let (whole, path, length) = five_entries().await;
@@ -176,7 +177,8 @@ async fn what_looks_like_many_long_batches_hides_no_sound_one_and_holds_up_no_st
 /// A segment ends a little past a multiple of the step by which a removed file shrinks. If the removal were lost, the
 /// segment would come back with only its first few batches.
 #[tokio::test]
-async fn a_power_loss_while_an_old_segment_is_freed_is_not_corruption() {
+#[ignore = "ci"]
+async fn ci_a_power_loss_while_an_old_segment_is_freed_is_not_corruption() {
     let options = LogOptions { fsync: Fsync::EverySec, segment_bytes: 1 << 20, accept_loss: false, memory_bytes: 0 };
     let live = async |disk: &MemoryDisk| -> io::Result<()> {
         let opened = NodeLog::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), options, b"boot".to_vec(), None);

@@ -139,7 +139,8 @@ async fn a_disk_that_keeps_no_space_is_known_to_be_full_while_a_batch_waits() {
 
 /// Some file systems report a full disk on truncation or removal, even for a segment that could not be started.
 #[tokio::test]
-async fn a_disk_that_is_full_for_some_operations_does_not_stop_the_log() {
+#[ignore = "ci"]
+async fn ci_a_disk_that_is_full_for_some_operations_does_not_stop_the_log() {
     for duration in 1..=3 {
         // Run the cases concurrently, because each spends time waiting for space.
         let mut first = 1;

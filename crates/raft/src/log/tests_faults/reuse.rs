@@ -27,7 +27,8 @@ fn spares(disk: &dyn Disk, directory: impl AsRef<Path>) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_power_loss_at_any_step_of_a_reuse_loses_nothing_and_revives_nothing() {
+#[ignore = "ci"]
+async fn ci_a_power_loss_at_any_step_of_a_reuse_loses_nothing_and_revives_nothing() {
     let mut reused_count = 0;
     for operation in 1..220 {
         let disk = MemoryDisk::default();

@@ -97,6 +97,7 @@ async fn stop(nodes: Vec<Node>, replicas: Vec<Replica>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn three_replicas_elect_replicate_and_transfer_leadership() {
     let nodes = connected_nodes(3).await;
     let replicas = group(&nodes, 3).await;

@@ -72,7 +72,8 @@ fn arguments_that_fill_the_stack_are_an_error() {
 }
 
 #[test]
-fn wide_tables_and_many_copies_of_cjson_hold_no_stack_slots() {
+#[ignore = "ci"]
+fn ci_wide_tables_and_many_copies_of_cjson_hold_no_stack_slots() {
     check_all(&[
         (
             "local wide = {} for i = 1, 1e4 do wide['k' .. i] = {'v'} end
@@ -114,7 +115,8 @@ fn garbage_is_collected_during_a_long_call() {
 }
 
 #[test]
-fn output_is_refused_beyond_the_limit() {
+#[ignore = "ci"]
+fn ci_output_is_refused_beyond_the_limit() {
     let too_long = "error: at the call: result is longer than the limit of 134217728 bytes";
     check_all(&[
         ("cjson.encode(nest(100, {1, 2}, ('x'):rep(2^20)))", too_long),

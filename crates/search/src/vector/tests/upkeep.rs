@@ -8,7 +8,8 @@ fn scale() -> u32 {
 }
 
 #[test]
-fn recall_holds_after_every_vector_was_replaced_five_times() {
+#[ignore = "ci"]
+fn ci_recall_holds_after_every_vector_was_replaced_five_times() {
     let count = 300 * scale();
     let mut model = Model::linked("COSINE", count);
     let before = model.recall(&model.ids(), 30);
