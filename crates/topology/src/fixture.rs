@@ -1,4 +1,4 @@
-//! Small clusters for the tests of this folder.
+//! Small clusters for the tests of this crate and of higher ones.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,8 @@ pub(super) fn members(nodes: usize) -> BTreeMap<Address, Founder> {
 }
 
 pub fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
-    FoundingPlan::new(1, node(1), intent(nodes, groups, replicas), &members(nodes), seed(1)).unwrap()
+    FoundingPlan::new(1, node(1), intent(nodes, groups, replicas), &members(nodes), seed(1))
+        .expect("the tests ask for valid plans")
 }
 
 pub fn topology(nodes: usize, groups: u32, replicas: u32) -> Topology {

@@ -56,8 +56,8 @@ fn has_snapshot(directory: &Path) -> bool {
 }
 
 #[test]
-#[ignore = "ci"]
-fn ci_the_log_of_large_values_is_purged_by_bytes_not_by_count() {
+#[ignore = "long"]
+fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
     let cluster = Cluster::start(1, SMALL_LOG);
     let node = &cluster.nodes[0];
     write_large(node, 100, 200_000);

@@ -193,7 +193,7 @@ fn a_backup_from_the_directories_of_each_release_has_what_their_nodes_serve() {
 
 pub fn check_backup(fixture: &str, node_count: usize, flags: &[&str]) {
     let (mut cluster, _) = unpack_archive(fixture, node_count, flags);
-    let (file, report) = recover(&directories_of(&cluster), &[]).unwrap();
+    let (file, report) = recover(&directories_of(&cluster), &[]).expect("the backup is made");
     assert!(!report.contains("Warning"), "{report}");
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

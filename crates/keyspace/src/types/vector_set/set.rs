@@ -199,6 +199,7 @@ impl VectorSet {
 }
 
 impl Vectors {
+    #[allow(clippy::len_without_is_empty, reason = "no caller asks")]
     pub fn len(&self) -> usize {
         self.0.len()
     }
