@@ -1,6 +1,6 @@
-# The piece that runs real applications, and the deployment files.
+# The piece that runs real clients and applications, and the deployment files.
 
-pages="docs/use/search.md docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
+pages="docs/use/recipes.md docs/use/search.md docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
 
 check_applications() {
   install_applications
@@ -9,6 +9,9 @@ check_applications() {
   build_checked
   # These checks look at times, and an fsync behind gigabytes of compiler output takes half a second.
   sync
+
+  step "client checks, with those that depend on speed"
+  tests/clients/run --kvorum "$target/checked/kvorum" --python "$venv/bin/python"
 
   step "applications"
   tests/applications/run --kvorum "$target/checked/kvorum" --python "$applications/bin/python" \
