@@ -22,7 +22,9 @@ const KINDS: [Scenario; 4] = [
 #[ignore = "long"]
 fn no_script_breaks_an_invariant_or_goes_two_ways_from_one_seed() {
     if !cfg!(tokio_unstable) {
-        return println!("SKIPPED: RUSTFLAGS lacks `--cfg tokio_unstable`, so tokio's choices are not seeded");
+        let needs = "`--cfg tokio_unstable` in RUSTFLAGS, which seeds tokio's choices";
+        assert!(std::env::var_os("CI").is_none_or(|value| value != "true"), "this test needs {needs}");
+        return println!("SKIPPED: needs {needs}");
     }
     let trace = |script: Scenario| match is_long() {
         true => check(1, script).sent_crc32,

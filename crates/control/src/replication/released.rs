@@ -1,6 +1,6 @@
 //! The methods and functions that releases 0.1 to 0.3 made public. Each only calls a part, where it is described.
 //!
-//! Our own code calls the parts. The attribute on the `impl` makes the lints of a test build enforce that.
+//! Our own code calls the parts. The attribute on the `impl` makes clippy enforce that in every crate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -31,7 +31,7 @@ use crate::replication::reports::{LedGroup, SlotLoad};
 use crate::replication::routes::{Route, SlotRequests};
 use crate::replication::settings::{ConfigureError, LibraryFailure, UserFailure};
 
-#[cfg_attr(test, deprecated = "inside this crate, call the part")]
+#[cfg_attr(clippy, deprecated = "inside Kvorum, call the part")]
 impl Replication {
     pub fn node(&self) -> NodeId {
         self.replicas.node()
