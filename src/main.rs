@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use kvorum::admin;
+use kvorum_runtime::meter::Metered;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Metered<mimalloc::MiMalloc> = Metered(mimalloc::MiMalloc);
 
 /// Runs ahead of the allocator's own constructor, whose first few bytes would take 6 MB of huge pages.
 #[cfg(target_os = "linux")]

@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "metrics",
             "workers",
             "task",
+            "meter",
             "ledger",
         ],
     ),
@@ -97,6 +98,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "request",
             "index_content",
             "index_peak",
+            "copies",
             "forecast",
             // Tests check the bound of each op that is applied.
             "bound_check",

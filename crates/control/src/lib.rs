@@ -20,4 +20,5 @@ pub mod standby;
 
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

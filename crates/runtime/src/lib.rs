@@ -9,6 +9,7 @@
 //! | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
 //! | `metrics` | the names and handles of all metrics |
 //! | `workers`, `task` | worker threads; starting tasks, and measuring how long each keeps its worker |
+//! | `meter` | the allocator that counts each thread's bytes |
 //! | `ledger` | the node's memory limit, and the grants that are taken from it |
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
@@ -23,9 +24,14 @@ pub mod collections;
 pub mod exact_sum;
 pub mod hash_secret;
 pub mod ledger;
+pub mod meter;
 pub mod metrics;
 pub mod planted;
 pub mod platform;
 pub mod random;
 pub mod task;
 pub mod workers;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: meter::Metered<std::alloc::System> = meter::Metered(std::alloc::System);

@@ -81,4 +81,5 @@ pub use stats::{KeyName, Stats, TrafficSample};
 
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

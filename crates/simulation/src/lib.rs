@@ -62,4 +62,5 @@ mod whole;
 mod world;
 
 #[global_allocator]
-static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

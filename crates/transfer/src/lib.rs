@@ -73,4 +73,5 @@ pub use replay::check_any_stream;
 
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

@@ -34,6 +34,7 @@ pub struct Ledger {
     is_awaited: AtomicBool,
     pub(super) connection_count: AtomicU64,
     pub(super) connections_wait_since: Mutex<Option<Instant>>,
+    pub(super) release_demand_count: AtomicU64,
 }
 
 /// The ledger at one moment.
@@ -107,9 +108,14 @@ impl Ledger {
         let limit_bytes = if limit_bytes == 0 { UNLIMITED_BYTES } else { limit_bytes };
         let mut books = Books { gauge, limit_bytes, ..Books::default() };
         books.measure();
-        let (limit_bytes, (is_awaited, connection_count, connections_wait_since)) =
-            (books.limit_bytes.into(), Default::default());
-        Self { limit_bytes, books: Mutex::new(books), is_awaited, connection_count, connections_wait_since }
+        Self {
+            limit_bytes: books.limit_bytes.into(),
+            books: Mutex::new(books),
+            is_awaited: AtomicBool::new(false),
+            connection_count: AtomicU64::new(0),
+            connections_wait_since: Mutex::new(None),
+            release_demand_count: AtomicU64::new(0),
+        }
     }
 
     /// Larger than any memory if the node knows no limit. Hot path.

@@ -64,6 +64,15 @@ impl Grant {
         self.held.bytes
     }
 
+    /// The part of [`Self::bytes`] that the charge stands for.
+    pub fn settled_bytes(&self) -> u64 {
+        self.held.bytes - self.held.promised_bytes
+    }
+
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
     /// Makes the grant `bytes` large. False, and nothing changes, if it would grow by more than is free.
     pub fn try_resize(&mut self, bytes: u64) -> bool {
         self.try_resize_within(bytes, Balance::grantable_bytes)

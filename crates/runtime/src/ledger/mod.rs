@@ -14,16 +14,19 @@
 //!
 //! `books` holds these sums, `grant` is one entry in them, and `capacity` decides how much data the node can hold.
 //! `transfers` keeps writers from waiting long for a snapshot, a backup or a move, and `connections` limits clients.
+//! `reservation` is a grant that grows with what the meter counts.
 //! `group/memory/` turns the capacity into evictions, and the free memory into credit for leaders.
 
 mod books;
 mod capacity;
 mod connections;
 mod grant;
+mod reservation;
 mod transfers;
 
 pub use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
 pub use capacity::Spilled;
 pub use connections::{CONNECTION_BYTES, CountedConnection};
 pub use grant::{Grant, Part};
-pub use transfers::{Patience, STALL_POLL, TransferGrant};
+pub use reservation::{Reservation, Share};
+pub use transfers::{Patience, ReleaseDemand, STALL_POLL, TransferGrant};

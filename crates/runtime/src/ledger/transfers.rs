@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::ledger::books::{ASKED_BYTES_MIN, Balance, Ledger, signed};
@@ -38,6 +39,10 @@ pub struct TransferGrant {
     left_key_count: u64,
 }
 
+/// While this lives, every transfer of the node is abandoned at its next step.
+#[derive(Debug)]
+pub struct ReleaseDemand<'a>(&'a Ledger);
+
 impl Balance {
     pub fn is_spent(&self) -> bool {
         self.free_bytes < signed(self.working_bytes / SPENT_PART)
@@ -56,10 +61,17 @@ impl Ledger {
             Patience::Step => Duration::from_millis(750),
             Patience::Phase => Duration::from_secs(5),
         };
-        stalled >= stalled_max && {
+        let is_in_the_way = || {
             let balance = self.balance();
             balance.is_spent() || (balance.is_low() && stalled >= stalled_max * LOW_FACTOR)
-        }
+        };
+        self.release_demand_count.load(Relaxed) > 0 || (stalled >= stalled_max && is_in_the_way())
+    }
+
+    /// For a replica that has waited too long for a transfer to release a value, and has no room to copy it.
+    pub fn demand_release(&self) -> ReleaseDemand<'_> {
+        self.release_demand_count.fetch_add(1, Relaxed);
+        ReleaseDemand(self)
     }
 
     /// Awaits one step of a transfer. `None` if the transfer is to be abandoned.
@@ -96,6 +108,12 @@ impl TransferGrant {
         let withheld_bytes = (self.left_key_count as f64 * self.withheld_bytes_per_key) as u64;
         self.withheld.try_resize(withheld_bytes - withheld_bytes % ASKED_BYTES_MIN);
         self.kept.record((kept_bytes + 1).next_multiple_of(ASKED_BYTES_MIN));
+    }
+}
+
+impl Drop for ReleaseDemand<'_> {
+    fn drop(&mut self) {
+        self.0.release_demand_count.fetch_sub(1, Relaxed);
     }
 }
 
@@ -139,6 +157,9 @@ mod tests {
         let ledger = full();
         let step_of = |ms| ledger.unless_stalled(Patience::Step, tokio::time::sleep(Duration::from_millis(ms)));
         assert!(step_of(60_000).await.is_some());
+        let demand = ledger.demand_release();
+        assert!(step_of(1).await.is_none());
+        drop(demand);
         let _log = take_all_room(&ledger);
         assert!(step_of(500).await.is_some() && step_of(1000).await.is_none());
     }
