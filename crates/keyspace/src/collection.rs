@@ -175,6 +175,14 @@ impl Collection {
         (0..PARTS_MAX).all(|number| self.part(number).is_same(other.part(number)))
     }
 
+    /// The most that a write copies if a clone shares the collection. It changes `first_count` places of the first
+    /// tree, and `other_count` places of each other tree.
+    #[doc(hidden)]
+    pub fn copied_bytes_max(&self, first_count: u64, other_count: u64) -> u64 {
+        let counts = std::iter::once(first_count).chain(std::iter::repeat(other_count));
+        self.parts.iter().zip(counts).map(|(part, count)| part.copied_bytes_max(count)).sum()
+    }
+
     #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         let spilled = if self.parts.spilled() { allocated(self.parts.capacity() * size_of::<Tree>()) } else { 0 };

@@ -13,6 +13,7 @@
 //! | `index_marks`, `kept` | what has changed for the search indexes, and the records that they keep |
 //! | `attached` | what a replica derives from its keyspace for reads: the graphs of vector sets |
 //! | `source_flush` | removing the keys that one shard of a Redis Cluster has sent |
+//! | `versions` | who else holds a value, so that a write has to copy it |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `transfer/` | snapshots, backups and slot moves |
 //! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
@@ -57,6 +58,7 @@ mod tests;
 mod transfer;
 mod tree;
 pub mod types;
+mod versions;
 
 pub use cold::{
     ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Swap, Urgency,
@@ -79,7 +81,7 @@ pub use memory::draw_anew;
 pub use memory::{DefragmentCursor, MarkSettings, Relocation, Turnover};
 pub use murmur::murmur_hash_64a;
 pub use scan::ScanCursor;
-pub use scratch::{NotOwned, Scratch};
+pub use scratch::{MergedKeys, NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
 pub use storage::{
     Bucket, DATABASE_COUNT, ExportHolder, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, Signature, SubTable,

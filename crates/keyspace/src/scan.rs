@@ -34,7 +34,7 @@ const TAG_MASK: u32 = 0xFFF;
 pub struct ScanCursor(pub u64);
 
 impl ScanCursor {
-    fn at(key_slot: usize, hash: u32) -> Self {
+    pub(super) fn at(key_slot: usize, hash: u32) -> Self {
         Self((key_slot as u64) << 32 | u64::from(hash))
     }
 
@@ -97,6 +97,33 @@ impl Keyspace {
             }
         }
         ScanCursor::default()
+    }
+
+    /// Visits the keys that a scan of a keyspace with the same hash function has passed between two cursors.
+    pub(super) fn scan_between(
+        &self,
+        database: u8,
+        [from, to]: [ScanCursor; 2],
+        visit: &mut dyn FnMut(&[u8], Entry<'_>),
+    ) {
+        let Some((start, hash)) = from.split() else { return };
+        let start_hash = if hash & TAG_MASK == self.cursor_tag() { hash } else { 0 };
+        let is_ahead = |key_slot: KeySlot, hash| to.0 == 0 || ScanCursor::at(key_slot.index(), hash).0 < to.0;
+        let key_slots = KeySlot::all().skip(start).take_while(|key_slot| is_ahead(*key_slot, 0));
+        for key_slot in key_slots.filter(|key_slot| self.keys_in_slot(*key_slot) > 0) {
+            let (mut hash, mut left) = (if key_slot.index() == start { start_hash } else { 0 }, usize::MAX);
+            let mut visit_ahead = |key: &[u8], entry: Entry<'_>| {
+                if is_ahead(key_slot, entry.record().hash) {
+                    visit(key, entry);
+                }
+            };
+            while is_ahead(key_slot, hash)
+                && let ControlFlow::Break(next) =
+                    self.scan_table(KeyAddress { key_slot, database, hash }, &mut left, &mut visit_ahead)
+            {
+                hash = next;
+            }
+        }
     }
 
     /// The low 12 bits of the hash in every cursor that `scan` returns, unless that hash is zero.

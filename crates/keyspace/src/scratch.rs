@@ -4,28 +4,33 @@
 //! first write, which takes constant time for large values too. The source is only read. § While a key is loaded, the
 //! source may change it only by the ops that were run on the copy.
 
-use std::collections::{BTreeMap, HashMap};
+mod merged;
+
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ahash::RandomState;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::hash_secret::HashSecret;
+pub use merged::MergedKeys;
 
 use crate::entry::Lookup;
-use crate::storage::{Bucket, Context, TableRef};
+use crate::storage::{Bucket, Context, DATABASE_COUNT, Record, TableRef};
 use crate::store::Keyspace;
-use crate::terms::{Key, SlotState, Time};
+use crate::terms::{SlotState, Time};
 use crate::transfer::Restored;
-
-/// Each key with the number of the last entry that has loaded it.
-type Keys = HashMap<Key, u64, RandomState>;
 
 #[derive(Debug)]
 pub struct Scratch {
     keyspace: Keyspace,
-    /// The keys that were looked up in the source, found or not. `None` stands for the whole key slot.
-    loaded: BTreeMap<KeySlot, Option<Keys>>,
+    /// The hashes that were looked up in the source, found or not, each with the last entry that has loaded it. All keys
+    /// of one hash are loaded together, so that a deleted key costs no copy of its name.
+    loaded: BTreeMap<(KeySlot, u32), u64>,
+    /// The key slots that share all their sub-tables with the source.
+    shared: BTreeSet<KeySlot>,
     has_all: bool,
+    /// By database: how many of the source's keys are loaded. It counts from the last time that none was.
+    loaded_counts: [u64; DATABASE_COUNT],
     /// What the records took when the entry began, or when it loaded them.
     loaded_bytes: i64,
     /// The number of the entry that is being evaluated.
@@ -44,13 +49,17 @@ impl Scratch {
         context.index_marks.schemas = source.context.index_marks.schemas.clone();
         let keyspace = Keyspace::of_context(context);
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
-        Self { keyspace, loaded: BTreeMap::new(), has_all: false, loaded_bytes: 0, entry: 0 }
+        let (loaded, shared, loaded_counts) = Default::default();
+        Self { keyspace, loaded, shared, has_all: false, loaded_counts, loaded_bytes: 0, entry: 0 }
     }
 
     /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
     #[doc(hidden)]
     pub fn begin_entry(&mut self, entry: u64) {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
+        if self.is_empty() {
+            self.loaded_counts = Default::default();
+        }
     }
 
     /// § An op must follow the same links on the copy as on the source; see `links.rs`. Its peak must include
@@ -63,7 +72,7 @@ impl Scratch {
 
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
-        self.loaded.is_empty() && !self.has_all
+        self.loaded.is_empty() && self.shared.is_empty() && !self.has_all
     }
 
     /// It answers correctly only for keys that are loaded.
@@ -79,44 +88,44 @@ impl Scratch {
     /// Whether the key is available, and so may differ from the source's.
     #[doc(hidden)]
     pub fn holds(&self, key: &[u8]) -> bool {
-        let in_key_slot = |keys: &Option<Keys>| keys.as_ref().is_none_or(|keys| keys.contains_key(key));
-        self.has_all || (!self.loaded.is_empty() && self.loaded.get(&KeySlot::of_key(key)).is_some_and(in_key_slot))
+        !self.is_empty() && self.holds_hash(KeySlot::of_key(key), self.keyspace.context.hash(key))
     }
 
     /// Makes the key available. It is loaded in all databases, since MOVE and COPY name a second one.
     pub fn load(&mut self, source: &Keyspace, key: &[u8]) -> Result<(), NotOwned> {
-        let key_slot = KeySlot::of_key(key);
-        let keys =
-            self.loaded.entry(key_slot).or_insert_with(|| Some(HashMap::with_hasher(source.context.hasher.clone())));
-        let Some(keys) = keys.as_mut().filter(|_| !self.has_all) else { return Ok(()) };
-        if let Some(entry) = keys.get_mut(key) {
-            *entry = self.entry;
+        let (key_slot, hash) = (KeySlot::of_key(key), source.context.hash(key));
+        if self.is_whole(key_slot) {
             return Ok(());
         }
-        self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, |from, to| {
-            if let Ok(index) = from.find(from.hash(key), key) {
-                Restored::Whole(from.record(index).clone()).make(to.database_mut(from.database));
+        match self.loaded.entry((key_slot, hash)) {
+            btree_map::Entry::Occupied(mut known) => *known.get_mut() = self.entry,
+            btree_map::Entry::Vacant(new) => {
+                self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, &mut |from, to| {
+                    for record in from.records_with(hash) {
+                        self.loaded_counts[usize::from(from.database)] += 1;
+                        Restored::Whole(record.clone()).make(to.database_mut(from.database));
+                    }
+                })?;
+                new.insert(self.entry);
             }
-        })?;
-        keys.insert(Key::from_slice(key), self.entry);
+        }
         Ok(())
     }
 
     /// Makes all keys of a key slot available. Sub-tables are shared with the source, so this does not visit keys.
     pub fn load_key_slot(&mut self, source: &Keyspace, key_slot: KeySlot) -> Result<(), NotOwned> {
-        if self.is_whole(key_slot) {
-            return Ok(());
-        }
-        let keys = self.loaded.get(&key_slot).and_then(Option::as_ref).into_iter().flatten().map(|(key, _)| &**key);
-        self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, |from, to| {
-            to.database_mut(from.database).share_tables_of(from, keys.clone());
-        })?;
-        self.loaded.insert(key_slot, None);
-        Ok(())
+        self.share(source, key_slot, &|_| false)
     }
 
     /// Makes all keys available.
     pub fn load_all(&mut self, source: &Keyspace) -> Result<(), NotOwned> {
+        self.load_all_but(source, &|_| false)
+    }
+
+    /// Like [`Self::load_all`], ahead of a flush. § The caller must then empty each database for which `is_flushed`
+    /// holds, because its keys are left out.
+    #[doc(hidden)]
+    pub fn load_all_but(&mut self, source: &Keyspace, is_flushed: &dyn Fn(u8) -> bool) -> Result<(), NotOwned> {
         if self.has_all {
             return Ok(());
         }
@@ -124,23 +133,52 @@ impl Scratch {
             return Err(NotOwned);
         }
         let mut in_use = KeySlot::all().filter(|key_slot| source.keys_in_slot(*key_slot) > 0);
-        in_use.try_for_each(|key_slot| self.load_key_slot(source, key_slot))?;
+        in_use.try_for_each(|key_slot| self.share(source, key_slot, is_flushed))?;
         self.has_all = true;
         Ok(())
+    }
+
+    /// The most that loading all keys copies, or those of `only`: each sub-table of the source that has a loaded key.
+    #[doc(hidden)]
+    pub fn sharing_bytes_max(&self, source: &Keyspace, only: Option<KeySlot>, is_flushed: &dyn Fn(u8) -> bool) -> u64 {
+        let (mut bytes, mut last_tables) = (0, [None; DATABASE_COUNT]);
+        let loaded = only.map_or(self.loaded.range(..), |only| self.loaded.range((only, 0)..=(only, u32::MAX)));
+        for (&(key_slot, hash), _) in loaded {
+            source.read(key_slot, |outer| {
+                for bucket in outer.databases().filter(|bucket| !is_flushed(bucket.database)) {
+                    let index = bucket.table_of(hash);
+                    if last_tables[usize::from(bucket.database)].replace((key_slot, index)) != Some((key_slot, index)) {
+                        bytes += bucket.tables.get(index).map_or(0, |one| one.table.clone_bytes());
+                    }
+                }
+            });
+        }
+        bytes as u64
+    }
+
+    /// The most that a write to these keys copies of the sub-tables that are shared with the source.
+    #[doc(hidden)]
+    pub fn table_copy_bytes<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> u64 {
+        if self.shared.is_empty() {
+            return 0;
+        }
+        let mut seen = BTreeSet::new();
+        let bytes_of = |key: &[u8]| {
+            self.keyspace.read_owned(KeySlot::of_key(key), database, |bucket| {
+                let TableRef { first, table, .. } = bucket.tables.get(bucket.table_of(bucket.hash(key)))?;
+                (Arc::strong_count(table) > 1 && seen.insert((bucket.key_slot, *first))).then(|| table.clone_bytes())
+            })?
+        };
+        keys.filter_map(bytes_of).sum::<usize>() as u64
     }
 
     /// Forgets the keys that were last loaded before `entry`. § Only if all keys were loaded one by one.
     #[doc(hidden)]
     pub fn forget_before(&mut self, entry: u64) {
-        self.loaded.retain(|key_slot, keys| {
-            let keys = keys.as_mut().expect("no key slot was loaded whole");
-            for (key, _) in keys.extract_if(|_, loaded| *loaded < entry) {
-                self.keyspace.change(*key_slot, |outer| {
-                    outer.for_each_database(|bucket| Restored::Removed(&key).make(bucket));
-                });
-            }
-            !keys.is_empty()
-        });
+        assert!(self.shared.is_empty(), "a key slot was loaded whole");
+        for ((key_slot, hash), _) in self.loaded.extract_if(.., |_, loaded| *loaded < entry) {
+            self.keyspace.change(key_slot, |outer| outer.for_each_database(|bucket| bucket.remove_all_with(hash)));
+        }
         self.keyspace.reclaim(usize::MAX);
     }
 
@@ -154,8 +192,9 @@ impl Scratch {
         if std::mem::take(&mut self.has_all) {
             KeySlot::all().for_each(clear);
         }
-        std::mem::take(&mut self.loaded).into_keys().for_each(clear);
-        self.loaded_bytes = 0;
+        let loaded = std::mem::take(&mut self.loaded).into_keys().map(|(key_slot, _)| key_slot);
+        loaded.chain(std::mem::take(&mut self.shared)).for_each(clear);
+        (self.loaded_bytes, self.loaded_counts) = Default::default();
         self.keyspace.reclaim(usize::MAX);
         self.pass_on_lookups(source);
     }
@@ -174,7 +213,32 @@ impl Scratch {
     }
 
     fn is_whole(&self, key_slot: KeySlot) -> bool {
-        self.has_all || self.loaded.get(&key_slot).is_some_and(Option::is_none)
+        self.has_all || self.shared.contains(&key_slot)
+    }
+
+    fn holds_hash(&self, key_slot: KeySlot, hash: u32) -> bool {
+        self.is_whole(key_slot) || self.loaded.contains_key(&(key_slot, hash))
+    }
+
+    fn share(&mut self, source: &Keyspace, key_slot: KeySlot, is_flushed: &dyn Fn(u8) -> bool) -> Result<(), NotOwned> {
+        if self.is_whole(key_slot) {
+            return Ok(());
+        }
+        let range = (key_slot, 0)..=(key_slot, u32::MAX);
+        let (hashes, mut flushed_bytes) = (self.loaded.range(range.clone()).map(|((_, hash), _)| *hash), 0);
+        self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, &mut |from, to| {
+            let loaded = hashes.clone().flat_map(|hash| from.records_with(hash));
+            self.loaded_counts[usize::from(from.database)] += (from.len() - loaded.clone().count()) as u64;
+            if is_flushed(from.database) {
+                flushed_bytes += from.size.bytes - loaded.map(Record::memory_bytes).sum::<usize>() as u64;
+            } else {
+                to.database_mut(from.database).share_tables_of(from, hashes.clone());
+            }
+        })?;
+        self.loaded_bytes += flushed_bytes.cast_signed();
+        self.loaded.extract_if(range, |_, _| true).for_each(drop);
+        self.shared.insert(key_slot);
+        Ok(())
     }
 }
 
@@ -184,7 +248,7 @@ fn copy_bucket(
     source: &Keyspace,
     copies: &Keyspace,
     key_slot: KeySlot,
-    copy: impl Fn(&Bucket, &mut Bucket),
+    copy: &mut dyn FnMut(&Bucket, &mut Bucket),
 ) -> Result<i64, NotOwned> {
     let bytes_before = copies.bytes().cast_signed();
     source.read(key_slot, |from| {
@@ -208,20 +272,17 @@ impl Keyspace {
 }
 
 impl Bucket {
-    /// Takes on the keys of `source`, except that `kept` stay as they are here, present or not.
-    fn share_tables_of<'a>(&mut self, source: &Self, kept: impl Iterator<Item = &'a [u8]>) {
-        let as_it_is = |key| match self.find(self.hash(key), key) {
-            Ok(index) => Restored::Whole(self.record(index).clone()),
-            Err(_) => Restored::Removed(key),
-        };
-        let kept: Vec<Restored<'_>> = kept.map(as_it_is).collect();
+    /// Takes on the keys of `source`, except that those with the `kept` hashes stay as they are here, present or not.
+    fn share_tables_of(&mut self, source: &Self, kept: impl Iterator<Item = u32> + Clone) {
+        let records: Vec<Record> = kept.clone().flat_map(|hash| self.records_with(hash)).cloned().collect();
         let share = |TableRef { first, next_expiry, table }: &TableRef| TableRef {
             first: *first,
             next_expiry: next_expiry.load(Relaxed).into(),
             table: table.clone(),
         };
         (self.tables, self.size) = (source.tables.iter().map(share).collect(), source.size);
-        kept.into_iter().for_each(|change| change.make(self));
+        kept.for_each(|hash| self.remove_all_with(hash));
+        records.into_iter().for_each(|record| Restored::Whole(record).make(self));
     }
 }
 
@@ -280,6 +341,50 @@ mod tests {
         scratch.clear(&source);
         assert_eq!((scratch.keyspace().counters().keys, scratch.growth_bytes()), (0, 0));
         assert_eq!(contents(&source), before);
+    }
+
+    #[test]
+    fn merged_keys_equal_those_of_a_whole_copy_in_steps_of_any_size() {
+        let (source, time) = (source(), Time::new(Timestamp(0), Timestamp(0)));
+        let name = |number: u32| format!("{{{}}}{number}", number % 3).into_bytes();
+        (0..6000).for_each(|number| write(&source, &name(number), 0, Some(b"old")));
+        let mut scratch = Scratch::new(&source);
+        for number in (0..9000).step_by(7) {
+            scratch.load(&source, &name(number)).unwrap();
+            write(scratch.keyspace(), &name(number), 0, (number % 2 == 0).then_some(b"new"));
+        }
+        scratch.load_key_slot(&source, KeySlot::of_key(b"1")).unwrap();
+        let listed = |scratch: &Scratch, count| {
+            let (keys, mut found, mut cursor) = (scratch.merged_with(&source), Vec::new(), Default::default());
+            loop {
+                cursor = keys.scan(0, cursor, count, &mut |key, _| found.push(key.to_vec()));
+                if cursor.0 == 0 {
+                    found.sort();
+                    assert_eq!(keys.count(0), found.len() as u64);
+                    assert!((0..20).all(|seed| found.contains(&keys.random(0, seed, time).unwrap().to_vec())));
+                    return found;
+                }
+            }
+        };
+        let merged = [1, 100, usize::MAX].map(|count| listed(&scratch, count));
+        assert_eq!(source.copied_table_bytes(), 0);
+        scratch.load_all(&source).unwrap();
+        assert_eq!(merged, [(); 3].map(|()| listed(&scratch, 10)));
+    }
+
+    #[test]
+    fn a_random_key_is_found_among_many_deleted_ones() {
+        let (source, time) = (source(), Time::new(Timestamp(0), Timestamp(0)));
+        (0..1000).for_each(|number: u32| write(&source, &number.to_le_bytes(), 2, Some(b"old")));
+        let mut scratch = Scratch::new(&source);
+        for number in 0..1000_u32 {
+            if number == 999 {
+                assert_eq!(scratch.merged_with(&source).random(2, 1, time).unwrap(), &number.to_le_bytes()[..]);
+            }
+            scratch.load(&source, &number.to_le_bytes()).unwrap();
+            write(scratch.keyspace(), &number.to_le_bytes(), 2, None);
+        }
+        assert_eq!(scratch.merged_with(&source).random(2, 1, time), None);
     }
 
     #[test]

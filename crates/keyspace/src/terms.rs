@@ -18,7 +18,7 @@ pub struct Position {
 }
 
 /// Where a key lies, up to keys of equal hash. The hash means nothing to a node of another build.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyAddress {
     pub key_slot: KeySlot,
     pub database: u8,

@@ -63,4 +63,8 @@ impl ExportHolder for Exports {
             });
         }
     }
+
+    fn release(&self, key_slot: KeySlot) {
+        self.held.lock().take_if(|_| key_slot.slot() == self.slot);
+    }
 }

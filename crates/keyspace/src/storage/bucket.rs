@@ -57,6 +57,9 @@ pub struct Context {
     pub evicted: AtomicU64,
     /// The sum of all values that were stored as copies of others.
     pub shared_bytes: AtomicU64,
+    /// What writers have copied of shared sub-tables.
+    #[cfg(debug_assertions)]
+    pub(crate) copied_table_bytes: AtomicU64,
     pub(crate) attached: std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
 }
 
@@ -139,6 +142,8 @@ impl Context {
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
             shared_bytes: AtomicU64::new(0),
+            #[cfg(debug_assertions)]
+            copied_table_bytes: AtomicU64::new(0),
             attached: std::sync::OnceLock::new(),
         }
     }
@@ -408,6 +413,22 @@ impl Bucket {
 
     pub(crate) fn record(&self, index: RecordIndex) -> &Record {
         &self.tables[index.table].table.records()[index.record]
+    }
+
+    /// The records whose keys have this hash: hardly ever more than one.
+    pub(crate) fn records_with(&self, hash: u32) -> &[Record] {
+        let index = self.table_of(hash);
+        let Some(TableRef { table, .. }) = self.tables.get(index) else { return &[] };
+        let records = &table.records()[table.lower_bound(self.range(index), hash)..];
+        &records[..records.iter().take_while(|record| record.hash == hash).count()]
+    }
+
+    pub(crate) fn remove_all_with(&mut self, hash: u32) {
+        while !self.records_with(hash).is_empty() {
+            let table = self.table_of(hash);
+            let record = self.tables[table].table.lower_bound(self.range(table), hash);
+            self.remove_at(RecordIndex { table, record });
+        }
     }
 
     /// § To be called before an existing record is changed or removed.

@@ -2,6 +2,8 @@
 //!
 //! A record takes 20 bytes in its sub-table. `body.rs` draws what it points to.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
 use small_fixed_array::FixedArray;
@@ -15,7 +17,7 @@ use crate::storage::prefetch::prefetch;
 use crate::storage::rope::{Patch, Piece, SharedValue};
 use crate::storage::stub::Stub;
 use crate::terms::Value;
-use crate::tree::Packed;
+use crate::tree::{Packed, Tree};
 
 /// Room for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
@@ -191,6 +193,18 @@ impl Record {
             (Body::Large(_), View::Big(_)) => {
                 size_of::<Large>() + allocated(size_of::<Big>()) + allocated(size_of::<Collection>())
             }
+        }
+    }
+
+    /// The part of [`Self::memory_bytes`] that a clone shares now, and that a write would have to copy.
+    pub(crate) fn shared_bytes(&self) -> usize {
+        let Body::Large(large) = &self.body else { return 0 };
+        match &large[0] {
+            Large::Packed(block) => block.len() * usize::from(Arc::strong_count(block) > 1),
+            Large::Big(big) => match &big.content {
+                Content::String(string) => string.shared_bytes(),
+                Content::Collection(collection) => collection.parts().iter().map(Tree::shared_bytes).sum(),
+            },
         }
     }
 

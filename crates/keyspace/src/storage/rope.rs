@@ -201,6 +201,13 @@ impl SharedValue {
         pieces().any(|piece| piece == ZEROS).then(copy)
     }
 
+    /// The memory of the pieces that an edit would change in place, if no other version held them.
+    pub(crate) fn shared_bytes(&self) -> usize {
+        let Form::Pieces(pieces) = &self.0 else { return 0 };
+        let is_shared = |piece: &&Piece| matches!(piece, Piece::Own(bytes) if Arc::strong_count(bytes) > 1 || Arc::strong_count(pieces) > 1);
+        pieces.iter().filter(is_shared).count() * PIECE_BYTES
+    }
+
     /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
     #[doc(hidden)]
     pub fn edit_allocates(&self, offset: usize) -> bool {

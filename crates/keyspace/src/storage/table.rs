@@ -33,6 +33,9 @@ pub struct SubTable {
 pub trait ExportHolder: Send + Sync {
     /// Called under the bucket's write lock.
     fn note_copy(&self, key_slot: KeySlot, bytes: usize);
+
+    /// Drops its exports of this key slot, because a writer has no room for a copy.
+    fn release(&self, key_slot: KeySlot);
 }
 
 /// Where a copy differs from the sub-table that an export holds.
@@ -68,11 +71,17 @@ impl SubTable {
     #[cold]
     fn copy(original: &Arc<Self>, context: &Context, key_slot: KeySlot) -> Arc<Self> {
         for holder in context.export_holders.lock().iter().filter_map(Weak::upgrade) {
-            let bytes = original.records.iter().map(|record| size_of::<Record>() + record.clone_bytes()).sum();
-            holder.note_copy(key_slot, bytes);
+            holder.note_copy(key_slot, original.clone_bytes());
         }
+        #[cfg(debug_assertions)]
+        context.copied_table_bytes.fetch_add(original.clone_bytes() as u64, std::sync::atomic::Ordering::Relaxed);
         let changes = Changes { original: Arc::downgrade(original), hashes: Vec::new() };
         Arc::new(Self { records: original.records.clone(), changes: Some(Box::new(changes)) })
+    }
+
+    /// What a copy of the table allocates.
+    pub(crate) fn clone_bytes(&self) -> usize {
+        self.records.iter().map(|record| size_of::<Record>() + record.clone_bytes()).sum()
     }
 
     /// Hashes of all records that may differ from those of `older`, in no order and maybe twice; `None` if any may.

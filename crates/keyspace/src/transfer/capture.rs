@@ -54,6 +54,8 @@ struct Progress {
     saved_bytes: usize,
     /// The sum of the scans' `table_bytes`.
     table_bytes: u64,
+    /// Apply waits for a saved record to be released, so the saved records come next however few they are.
+    is_awaited: bool,
 }
 
 /// A database of a bucket, as of the position at which its capture began.
@@ -128,6 +130,17 @@ impl Keyspace {
 }
 
 impl Captures {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Has every capture save the records with this hash now, and yield them next. § None takes them again afterwards.
+    pub(crate) fn save_now(&self, outer: &Bucket, database: u8, hash: u32) {
+        self.0.lock().values_mut().for_each(|progress| progress.begin(outer));
+        outer.database(database).into_iter().for_each(|bucket| bucket.save_records(hash));
+        self.0.lock().values_mut().for_each(|progress| progress.is_awaited = !progress.saved.is_empty());
+    }
+
     /// To be called with the write locks of all the op's buckets, before its first change.
     pub(crate) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
         for progress in self.0.lock().values_mut() {
@@ -157,10 +170,7 @@ impl Bucket {
             };
             is_scanned = true;
             if hash >= scan.cursor && scan.changed.insert(hash) {
-                let index = self.table_of(hash);
-                let table = &self.tables[index].table;
-                let records = &table.records()[table.lower_bound(self.range(index), hash)..];
-                for record in records.iter().take_while(|record| record.hash == hash) {
+                for record in self.records_with(hash) {
                     *saved_bytes += record.memory_bytes();
                     saved.push_back((scan.origin, record.clone()));
                 }
@@ -190,7 +200,7 @@ impl Bucket {
 impl SnapshotCapture<'_> {
     /// Whether memory that writers have replaced is piling up until it is written.
     pub fn is_urgent(&self) -> bool {
-        self.kept_bytes() > SAVED_BYTES_MAX as u64
+        self.kept_bytes() > SAVED_BYTES_MAX as u64 || self.progress(|progress| progress.is_awaited)
     }
 
     /// An upper bound on the memory that only this capture keeps alive.
@@ -254,13 +264,13 @@ impl Iterator for SnapshotCapture<'_> {
 
     fn next(&mut self) -> Option<BucketExport> {
         loop {
-            let (next, scan, saved_bytes) = self.progress(|progress| {
+            let (next, scan, are_saved_due) = self.progress(|progress| {
                 let scan = progress.scans.keys().next().copied().filter(|(key_slot, _)| key_slot.get() < progress.next);
-                (KeySlot::new(progress.next), scan, progress.saved_bytes)
+                (KeySlot::new(progress.next), scan, progress.saved_bytes >= STEP_BYTES || progress.is_awaited)
             });
             match (scan, next) {
-                (Some(key), _) if saved_bytes < STEP_BYTES => return Some(self.advance(key)),
-                (None, Some(key_slot)) if saved_bytes < STEP_BYTES => {
+                (Some(key), _) if !are_saved_due => return Some(self.advance(key)),
+                (None, Some(key_slot)) if !are_saved_due => {
                     if let Some(whole) = self.take_turn(key_slot) {
                         return Some(whole);
                     }
@@ -313,6 +323,7 @@ impl Progress {
             records.push(record);
         }
         self.saved_bytes -= bytes;
+        self.is_awaited &= !self.saved.is_empty();
         Some((origin, records))
     }
 }

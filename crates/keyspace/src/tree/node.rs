@@ -8,6 +8,12 @@ use crate::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
 
 /// Handling an element takes about as long as copying this many bytes, beside the element's own.
 const ELEMENT_WORK_BYTES: usize = 64;
+/// The allocation of a full leaf.
+const LEAF_BLOCK_BYTES: u64 = 4096;
+/// The inner nodes above one leaf: five levels of 32 children, in a tree of many gigabytes.
+const PATH_BYTES_MAX: u64 = 8 << 10;
+/// All inner nodes together are at most this part of a tree.
+const INNER_PART: u64 = 8;
 
 /// The longest element that any tree of this process has held. Most applications have only short elements, and a write
 /// that copies one element can then be bounded without a look at its key.
@@ -52,6 +58,27 @@ impl Tree {
     /// An estimate of the work on `count` elements of average size, in the unit of the views' `work` and `compute`.
     pub fn work_bytes(&self, count: usize) -> usize {
         count.saturating_mul(ELEMENT_WORK_BYTES + self.memory_bytes / self.len.max(1))
+    }
+
+    /// The most that changes at `place_count` places copy, if a clone shares the tree.
+    pub(crate) fn copied_bytes_max(&self, place_count: u64) -> u64 {
+        let bytes = self.memory_bytes as u64;
+        let inner_bytes = place_count.saturating_mul(PATH_BYTES_MAX).min(bytes / INNER_PART);
+        place_count.saturating_mul(LEAF_BLOCK_BYTES).saturating_add(inner_bytes).min(bytes)
+    }
+
+    /// The memory of the nodes that another tree holds too.
+    pub(crate) fn shared_bytes(&self) -> usize {
+        let holder_count = match &self.node {
+            Node::Empty => 0,
+            Node::Leaf(leaf) => Arc::strong_count(&leaf.0),
+            Node::Single(element) => Arc::strong_count(element),
+            Node::Inner(children) if Arc::strong_count(children) == 1 => {
+                return children.iter().map(Self::shared_bytes).sum();
+            }
+            Node::Inner(children) => Arc::strong_count(children),
+        };
+        if holder_count > 1 { self.memory_bytes } else { 0 }
     }
 
     /// No element of any tree is longer than this.
