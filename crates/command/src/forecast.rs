@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kvorum_keyspace::Keyspace;
-use kvorum_protocol::{ArgRange, Args};
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::planted::{self, Bug};
 use smallvec::SmallVec;
 
 use crate::cold_keys::read_keys;
+use crate::copies::Copies;
 use crate::families::Extent;
 use crate::outline::Outline;
 use crate::parse::Argv;
@@ -23,6 +24,8 @@ const STORED_WORD_BYTES: u64 = 64;
 const PACKED_BYTES_MAX: u64 = 1024;
 /// What a command needs for each of its words while it runs.
 const WORKING_WORD_BYTES: u64 = 128;
+/// A shorter op on a hash names too few fields to copy much of it.
+const FEW_FIELDS_BYTES_MAX: usize = 4 << 10;
 
 /// Follows the ops of one entry.
 #[derive(Debug)]
@@ -32,6 +35,8 @@ pub struct Forecast {
     earlier: SmallVec<[Arc<Effects>; 4]>,
     effects: Effects,
     counts_indexes: bool,
+    /// Ops up to this length are bounded by their length alone.
+    short_bytes_max: u64,
     /// The keys whose strings a replica may have to fetch, and the memory of those strings.
     fetched: (BTreeSet<Vec<u8>>, u64),
 }
@@ -57,6 +62,7 @@ impl Forecast {
             earlier: earlier.into_iter().collect(),
             effects: Effects::default(),
             counts_indexes: true,
+            short_bytes_max: SHORT_BODY_BYTES_MAX,
             fetched: Default::default(),
         }
     }
@@ -64,7 +70,12 @@ impl Forecast {
     /// For a committed entry. § Apply never waits for index entries, since their index can be suspended instead.
     /// Fetches are left out too, because a replica knows what is cold there.
     pub fn without_indexes(level: u16) -> Self {
-        Self { counts_indexes: false, ..Self::new(level, []) }
+        Self { counts_indexes: false, short_bytes_max: 0, ..Self::new(level, []) }
+    }
+
+    /// Bounds short ops by their words too. That takes longer, and gives a far lower sum for many of them.
+    pub fn count_all_words(&mut self) {
+        self.short_bytes_max = 0;
     }
 
     /// Bounds the entry's next op. `keyspace` may lack the ops ahead of it. An op that no client's command makes, such
@@ -90,6 +101,7 @@ impl Forecast {
         if keyspace.has_schemas() && self.counts_indexes {
             // `used_memory` is left out, because eviction scales a write by the indexes' real ratio.
             peak.kept_bytes += index_peak::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
+            peak = peak.and_working(document_copy_bytes(op, keyspace));
         }
         if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::PeakWithoutFetch) {
             peak.fetched_bytes = self.add_fetches(op, keyspace);
@@ -114,10 +126,12 @@ impl Forecast {
     fn of_row(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
         let Some(growth) = table::growth(op.header.code) else { return Peak::default() };
         let peak = match growth {
-            Growth::Request { stored, copied } => of_request(op, stored, copied),
-            Growth::Strings => of_strings(op),
-            Growth::Element => of_request(op, 1, 1).and(self.of_keys(op, element_peak, keyspace, current)),
-            Growth::Keys(function) => return of_request(op, 0, 0).and(self.of_keys(op, function, keyspace, current)),
+            Growth::Request { stored, copied } => self.of_request(op, stored, copied),
+            Growth::Strings => without_shared_strings(op, self.of_request(op, 1, 0)),
+            Growth::Element => self.of_request(op, 1, 1).and(self.of_keys(op, element_peak, keyspace, current)),
+            Growth::Keys(function) => {
+                return self.of_request(op, 0, 0).and(self.of_keys(op, function, keyspace, current));
+            }
         };
         self.effects.add_request((!op.header.is_joint).then_some(op.header.key_slot), peak.counted_bytes);
         peak
@@ -125,13 +139,7 @@ impl Forecast {
 
     #[inline(never)]
     fn of_keys(&mut self, op: Outline<'_>, function: PeakFn, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
-        let (body, mut end) = (&op.body[op.body.len() - op.argument_bytes()..], 0);
-        let range_of = |word: &[u8]| {
-            let start = end + 4;
-            end = start + word.len() as u32;
-            ArgRange { start, end }
-        };
-        let ranges: SmallVec<[ArgRange; 8]> = op.words().map(range_of).collect();
+        let body = &op.body[op.body.len() - op.argument_bytes()..];
         let mut sizing = Sizing {
             keyspace,
             database: op.header.database,
@@ -143,7 +151,7 @@ impl Forecast {
             notes: Effects::default(),
             key_bytes: 0,
         };
-        let mut peak = function(Argv::of_words(Args::new(body, &ranges)), &mut sizing).unwrap_or_default();
+        let mut peak = op.with_args(|args| function(args, &mut sizing)).unwrap_or_default();
         if keyspace.has_schemas() && self.counts_indexes {
             peak.kept_bytes += index_peak::whole_value_bytes(op, &sizing, peak);
         }
@@ -151,16 +159,24 @@ impl Forecast {
         self.effects.add_notes(notes);
         peak.and(Peak::keeping(key_bytes))
     }
+
+    #[inline]
+    fn of_request(&self, op: Outline<'_>, stored: u8, copied: u8) -> Peak {
+        let logged_bytes = op.body.len() as u64;
+        if logged_bytes > self.short_bytes_max {
+            return of_words(op, stored.into(), copied.into());
+        }
+        let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / 4);
+        Peak { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..Peak::default() }
+    }
 }
 
-#[inline]
-fn of_request(op: Outline<'_>, stored: u8, copied: u8) -> Peak {
-    let logged_bytes = op.body.len() as u64;
-    if logged_bytes > SHORT_BODY_BYTES_MAX {
-        return of_words(op, stored.into(), copied.into());
-    }
-    let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / 4);
-    Peak { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..Peak::default() }
+/// § An index keeps the old version of a document until the op is applied, so apply cannot wait for it to let go. The
+/// copy is part of the op's own bound instead.
+#[inline(never)]
+fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
+    let may_copy_much = op.body.len() > FEW_FIELDS_BYTES_MAX || op.extent() == Some(Extent::Search);
+    if may_copy_much { Copies::of([op], keyspace, Timestamp(0), Precision::Quick).remove_documents() } else { 0 }
 }
 
 fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> Peak {
@@ -176,8 +192,7 @@ fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> Peak {
 
 /// A word that is longer than any key is a value, and stays in the memory of its entry.
 #[inline]
-fn of_strings(op: Outline<'_>) -> Peak {
-    let peak = of_request(op, 1, 0);
+fn without_shared_strings(op: Outline<'_>, peak: Peak) -> Peak {
     if op.body.len() <= KEY_BYTES_MAX {
         return peak;
     }

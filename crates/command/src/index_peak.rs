@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_keyspace::types::json::{Footprint, Text};
-use kvorum_keyspace::{Collection, Keyspace};
+use kvorum_keyspace::{Collection, Keyspace, ValueType};
 use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage};
 
 use crate::families::{IndexedPath, restored_collection};
@@ -32,6 +32,14 @@ struct Remaining(Cell<usize>);
 /// Whether [`entry_bytes`] may read all of a long op, if it is asked for an exact bound.
 pub(super) fn is_long(op: Outline<'_>) -> bool {
     op.body.len() >= MEASURED_BYTES_MIN && written_type(op).is_some()
+}
+
+/// Whether an index has this key of database 0 as a document.
+pub(super) fn is_indexed(key: &[u8], value_type: ValueType, keyspace: &Keyspace) -> bool {
+    let has_key = |schemas: Arc<Schemas>| schemas.iter().any(|definition| definition.covers(key));
+    matches!(value_type, ValueType::Hash | ValueType::Json)
+        && keyspace.has_schemas()
+        && keyspace.schemas::<Schemas>().is_some_and(has_key)
 }
 
 #[inline(never)]

@@ -21,6 +21,7 @@
 //! | `cold_keys.rs` | which stored strings an op reads |
 //! | `feed.rs` | what an op is expected to give to blocked clients |
 //! | `request.rs` | planning or reading a routed request |
+//! | `copies.rs` | upper bounds of what ops copy of shared values |
 //! | `forecast.rs` | upper bounds of the memory that ops need |
 //! | `op.rs` | decoding and applying an op |
 //! | `op_run.rs` | applying consecutive ops on one collection together |
@@ -37,6 +38,7 @@ mod allocation_tests;
 #[cfg(debug_assertions)]
 mod bound_check;
 mod cold_keys;
+mod copies;
 mod errors;
 mod families;
 mod feed;
@@ -56,9 +58,8 @@ mod request;
 mod spec;
 pub mod table;
 
-#[cfg(debug_assertions)]
-pub use bound_check::CountingAllocator;
 pub use cold_keys::{NeededStubs, read_keys};
+pub use copies::Copies;
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
     HotKeysError, HyperLogLogError, IndexError, LabelError, ListError, PubsubError, SentinelError, SetError, SortError,
@@ -100,4 +101,5 @@ mod transcripts;
 
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

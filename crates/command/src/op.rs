@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 #[cfg(debug_assertions)]
 use crate::bound_check::Watch;
+use crate::copies::EDIT_BYTES_MIN;
 use crate::families::{self, Extent};
 use crate::forecast::is_amplifying;
 use crate::outline::{Outline, split_word};
@@ -30,8 +31,6 @@ use crate::table;
 
 /// Hashing a longer key takes longer than what it would save.
 const WARMED_KEY_BYTES_MAX: usize = 256;
-/// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
-const EDIT_BYTES_MIN: usize = 32;
 
 /// From here on, the elements of one op take about a millisecond.
 const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
@@ -230,9 +229,11 @@ pub fn apply_or_wait(
     wait: &mut Option<Box<Wait>>,
 ) -> Applied<()> {
     #[cfg(debug_assertions)]
-    let _watch = Watch::begin(op, entry.level, keyspace, reply);
-    try_apply(op, position, entry, keyspace, reply, wait)
-        .expect("the log's checksums held, so the body is what plan wrote")
+    let watch = Watch::begin(op, entry, keyspace, reply);
+    let applied = try_apply(op, position, entry, keyspace, reply, wait);
+    #[cfg(debug_assertions)]
+    watch.into_iter().for_each(|watch| watch.end(reply));
+    applied.expect("the log's checksums held, so the body is what plan wrote")
 }
 
 #[inline]

@@ -65,10 +65,12 @@ impl OpRuns {
             && let Some(run) = OpRun::find(applier, Outline::of(op), later_ops, (self.end - position.op) as usize)
         {
             #[cfg(debug_assertions)]
-            let _watch = Watch::begin(op, entry.level, keyspace, reply);
+            let watch = Watch::begin(op, entry, keyspace, reply);
             if let Applied::Done(result) = run.apply(position, entry, keyspace, &mut self.replies[..run.len()]) {
                 (self.error, self.unanswered) = (result.err(), 0..run.len());
             }
+            #[cfg(debug_assertions)]
+            watch.into_iter().for_each(|watch| watch.end(reply));
         }
         let Some(index) = self.unanswered.next() else { return false };
         match &self.error {

@@ -4,8 +4,11 @@ use bytes::BytesMut;
 use kvorum_keyspace::rdb::file::shown_key;
 use kvorum_keyspace::{Keyspace, Position};
 use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{ArgRange, Args};
+use smallvec::SmallVec;
 
 use crate::families::Extent;
+use crate::parse::Argv;
 use crate::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader, encode};
 use crate::table;
 
@@ -144,6 +147,18 @@ impl<'a> Outline<'a> {
             rest = next;
             Some(word)
         })
+    }
+
+    /// Calls `read` with the words as a command's arguments.
+    pub(super) fn with_args<R>(self, read: impl FnOnce(Argv<'_>) -> R) -> R {
+        let mut end = 0;
+        let range_of = |word: &[u8]| {
+            let start = end + 4;
+            end = start + word.len() as u32;
+            ArgRange { start, end }
+        };
+        let ranges: SmallVec<[ArgRange; 8]> = self.words().map(range_of).collect();
+        read(Argv::of_words(Args::new(self.split().1, &ranges)))
     }
 
     /// The words that may be keys: the first alone, if the command has no other. Very long words are left out.

@@ -1,4 +1,5 @@
-//! Applies ordinary and hostile requests of every write, and compares their allocations with their bounds.
+//! Applies ordinary and hostile requests of every write, and compares their allocations with their bounds. Each
+//! runs alone, on a scratch keyspace as in a transaction or script, and while a snapshot or backup holds its keys.
 //!
 //! `KVORUM_ALLOCATION_SEED` selects other combinations of the arguments.
 
@@ -6,22 +7,24 @@ use std::collections::BTreeSet;
 
 use bytes::BytesMut;
 use kvorum_keyspace::rdb::{self, Version};
-use kvorum_keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, SlotState, Time};
+use kvorum_keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, Scratch, SlotState, Time};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::meter::PeakSpan;
 use kvorum_topology::LATEST_LEVEL;
 
 use super::requests::{REQUESTS, VALUES, choices, expand};
-use crate::bound_check::Measurement;
 use crate::op::{self, Op};
 use crate::spec::SLACK_BYTES;
-use crate::{Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
+use crate::{Copies, Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// An exact bound may be this many times the real peak, beside this allowance.
 const LOOSENESS_MAX: u64 = 6;
 const LOOSE_BYTES_MAX: u64 = 24 << 20;
+/// What a capture takes to save a short key.
+const SAVED_KEY_BYTES: u64 = 128;
 
 struct Replica {
     keyspace: Keyspace,
@@ -89,14 +92,14 @@ fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
         requests.iter().take_while(|words| words[0] != "RESTORE").map(|words| replica.plan(words)).collect();
     let mut forecast = Forecast::new(LATEST_LEVEL, []);
     let foreseen: Vec<Peak> = ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace)).collect();
-    let (mut ahead, whole) = (Peak::default(), Measurement::begin());
+    let (mut ahead, whole) = (Peak::default(), PeakSpan::begin());
     for (index, words) in requests.iter().enumerate() {
         let op = ops.get(index).cloned().unwrap_or_else(|| replica.plan(words));
         let [quick, exact] = [Precision::Quick, Precision::Exact { bytes_max: 1 << 30 }]
             .map(|precision| Forecast::new(LATEST_LEVEL, []).add_next(Outline::of(&op), &replica.keyspace, precision));
-        let (kept_ahead, measurement) = (whole.kept_bytes(), Measurement::begin());
+        let (kept_ahead, measurement) = (whole.net_bytes(), PeakSpan::begin());
         has_succeeded &= replica.apply(&op);
-        let (peak_bytes, kept_bytes) = (measurement.peak_bytes(), measurement.kept_bytes());
+        let (peak_bytes, kept_bytes) = (measurement.peak_bytes(), measurement.net_bytes());
         for (name, bound) in [("quick", quick), ("exact", exact)] {
             if peak_bytes > bound.bytes() || kept_bytes > bound.kept_bytes + bound.shared_bytes + SLACK_BYTES {
                 faults.push(format!("{template}: peak {peak_bytes} and kept {kept_bytes} exceed the {name} {bound:?}"));
@@ -115,6 +118,35 @@ fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
     has_succeeded
 }
 
+/// Like [`check`], while others hold the values. The requests run on a scratch keyspace, and then beside a capture.
+fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
+    let mut replica = Replica::new();
+    assert!(values.iter().all(|op| replica.apply(op)), "a value was not stored");
+    let (mut scratch, _capture) = (Scratch::new(&replica.keyspace), replica.keyspace.begin_snapshot_of_now());
+    for words in expand(template) {
+        let op = replica.plan(&words);
+        let outline = Outline::of(&op);
+        replica.position.op += 1;
+        scratch.clear(&replica.keyspace);
+        scratch.load_key_slot(&replica.keyspace, op.key_slot).expect("all slots are owned");
+        for (form, keyspace) in [("on a scratch keyspace", scratch.keyspace()), ("beside a capture", &replica.keyspace)]
+        {
+            let precision = Precision::Exact { bytes_max: 1 << 30 };
+            let peak = Forecast::new(LATEST_LEVEL, []).add_next(outline, keyspace, precision);
+            let copied_bytes = Copies::of([outline], keyspace, NOW, precision).bytes();
+            let (table_bytes, span) = (keyspace.copied_table_bytes(), PeakSpan::begin());
+            let _ = op::apply(&op, replica.position, NOW, keyspace, &mut Reply::discard());
+            // The holders of sub-tables and of saved records pay for those.
+            let saved_bytes = outline.possible_keys().count() as u64 * SAVED_KEY_BYTES;
+            let held_bytes = 2 * (keyspace.copied_table_bytes() - table_bytes) + saved_bytes;
+            let bytes = span.peak_bytes();
+            if bytes > peak.bytes() + copied_bytes + held_bytes && !outline.concerns_all_keys() {
+                faults.push(format!("{template}: peak {bytes} {form} exceeds {copied_bytes} for copies and {peak:?}"));
+            }
+        }
+    }
+}
+
 fn check_all(name: &str) {
     let seed = std::env::var("KVORUM_ALLOCATION_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"));
     let templates =
@@ -124,7 +156,9 @@ fn check_all(name: &str) {
         templates(VALUES).iter().flat_map(|one| expand(one)).map(|words| empty.plan(&words)).collect();
     let mut faults = Vec::new();
     for template in templates(REQUESTS) {
-        if choices(template, &mut dice).iter().filter(|chosen| check(chosen, &values, &mut faults)).count() == 0 {
+        let chosen = choices(template, &mut dice);
+        chosen.iter().for_each(|chosen| check_shared(chosen, &values, &mut faults));
+        if chosen.iter().filter(|chosen| check(chosen, &values, &mut faults)).count() == 0 {
             faults.push(format!("{template}: only errors, which prove nothing"));
         }
     }

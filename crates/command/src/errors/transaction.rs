@@ -25,6 +25,11 @@ pub enum TransactionError {
     /// Our own.
     #[error("ERR '{0}' in a transaction or script needs a cluster with a single group")]
     NeedsSingleGroup(&'static str),
+    /// Our own.
+    #[error(
+        "OOM transaction or script needs more memory than a node has left; nothing was written. Delete in smaller batches"
+    )]
+    DeletesTooMuch,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -49,6 +49,7 @@ pub(crate) use top_k::top_k_bytes;
 pub use vector_set::VectorGraphs;
 #[cfg(fuzzing)]
 pub use vector_set::check_vector_filter;
+pub(crate) use zset::unlisted_member_count;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,

@@ -4,8 +4,8 @@
 //! write's row therefore states a bound, which the leader checks before it logs the write. There is no default, and
 //! `command/allocation_tests` compares the bounds with real allocations.
 //!
-//! A bound leaves out the copies that a snapshot in progress causes. Only the leader builds a whole reply, and takes
-//! a grant for that by `command/listing.rs`.
+//! A bound leaves out the copies of shared values, which `command/copies.rs` bounds. Only the leader builds a whole
+//! reply, and takes a grant for that by `command/listing.rs`.
 
 use crate::parse::Argv;
 use crate::spec::sizing::Sizing;

@@ -14,6 +14,7 @@ pub use add::{AddOptions, add_members};
 pub(crate) use inputs::Operation as SetOperation;
 pub use lookup::reply_per_member;
 pub(crate) use peak::{measure as measure_operation, of_selection as selection_peak};
+pub(crate) use range::unlisted_member_count;
 pub use results::store_members;
 
 use crate::spec::Family;

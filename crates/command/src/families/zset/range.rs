@@ -106,6 +106,19 @@ fn zremrangebylex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
     remove(args, By::Member, db, reply)
 }
 
+/// How many members the ZREMRANGE command `name` removes one by one from the table of members. An emptied set drops
+/// that table whole. `None` if the request is malformed.
+pub(crate) fn unlisted_member_count(name: &str, mut args: Argv<'_>, zset: &SortedSet) -> Option<usize> {
+    let by = match name {
+        "zremrangebyrank" => By::Rank,
+        "zremrangebyscore" => By::Score,
+        _ => By::Member,
+    };
+    args.next()?;
+    let count = Selection::parse(args, Form::Fixed(by, Ascending)).ok()?.ranks(zset).len();
+    Some(if count == zset.len() { 0 } else { count })
+}
+
 fn remove(mut args: Argv<'_>, by: By, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
     let work_bytes = |zset: &SortedSet| zset.range_work_bytes(selection.ranks(zset));

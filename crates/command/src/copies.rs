@@ -1,0 +1,268 @@
+//! The second worst case of a write: what it copies if another version of its value exists.
+//!
+//! Values are copied on write. So while a scratch keyspace, a snapshot or a long read holds a value, an op copies each
+//! node that it changes, and frees nothing. § That is a leaf for each element that the op touches, and at most the
+//! whole value. Deletions are no exception: a tenth of a sorted set's members lie in nearly all of its leaves.
+//!
+//! `group/proposal/evaluation/memory.rs` reserves these bytes on a scratch keyspace, and
+//! `group/state_machine/copies.rs` makes room for them at apply. `allocation_tests` checks them.
+
+use std::collections::BTreeMap;
+
+use kvorum_keyspace::types::bloom::BloomFilter;
+use kvorum_keyspace::types::count_min::CountMinSketch;
+use kvorum_keyspace::types::cuckoo::CuckooFilter;
+use kvorum_keyspace::types::list::List;
+use kvorum_keyspace::types::time_series::TimeSeries;
+use kvorum_keyspace::types::top_k::TopK;
+use kvorum_keyspace::{Collection, KeyAddress, Keyspace, Lookup, PIECE_BYTES, Time, ValueType};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+use crate::families::{self, Extent};
+use crate::outline::Outline;
+use crate::parse::parse_integer;
+use crate::spec::{Growth, Precision, Row};
+use crate::{index_peak, table};
+
+/// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
+pub(crate) const EDIT_BYTES_MIN: usize = 32;
+/// A smaller value lies in its sub-table, and is copied with that.
+const INLINE_BYTES_MAX: u64 = 512;
+/// The places that an op touches in each key if it has several keys, or if it works at the ends of a sequence.
+const FEW_PLACES: u64 = 4;
+/// The places through which a new leader of a top-k sketch may move in its heap.
+const HEAP_PLACES: u64 = 32;
+/// Stands for every element of a value.
+const ALL_PLACES: u64 = u64::MAX;
+
+/// What some ops may copy of each value.
+#[derive(Debug, Default)]
+pub struct Copies(BTreeMap<KeyAddress, Copied>);
+
+#[derive(Debug, Default)]
+struct Copied {
+    bound: Bound,
+    value_bytes: u64,
+    is_document: bool,
+}
+
+#[derive(Debug, Default)]
+struct Bound {
+    /// These add up, since the next op may touch other nodes.
+    scattered_bytes: u64,
+    /// What is copied at the ends of a sequence. The next op finds those copies, or frees them.
+    end_bytes: u64,
+}
+
+/// Where in a collection an op changes something.
+#[derive(Debug, Clone, Copy)]
+enum Touched {
+    /// So many places in each of its trees.
+    Places(u64),
+    Ends,
+    /// One range of its first tree, and so many places in each other tree.
+    RangeAndPlaces(u64),
+}
+
+/// One op on the data that it is about to be applied to.
+struct Case<'a> {
+    op: Outline<'a>,
+    row: &'static Row,
+    keyspace: &'a Keyspace,
+    precision: Precision,
+}
+
+impl Copies {
+    /// For `ops` that are next to be applied to `keyspace`, at `stamp`. [`Precision::Exact`] may walk a list.
+    pub fn of<'a>(
+        ops: impl IntoIterator<Item = Outline<'a>>,
+        keyspace: &Keyspace,
+        stamp: Timestamp,
+        precision: Precision,
+    ) -> Self {
+        let (mut copies, mut ops) = (Self::default(), ops.into_iter().peekable());
+        while let Some(op) = ops.next() {
+            if let Some(row) = table::row_of(op.header.code) {
+                copies.add(&Case { op, row, keyspace, precision }, stamp, ops.peek().is_some());
+            }
+        }
+        copies
+    }
+
+    /// The bound if every node of the values is shared.
+    pub fn bytes(&self) -> u64 {
+        self.0.values().map(Copied::bytes).sum()
+    }
+
+    /// The bound for the nodes that are shared now. This walks the values, but not their elements.
+    pub fn shared_bytes(&self, keyspace: &Keyspace) -> u64 {
+        self.0.iter().map(|(address, copied)| copied.bytes().min(keyspace.shared_bytes_at(*address))).sum()
+    }
+
+    /// In ascending order.
+    pub fn addresses(&self) -> impl Iterator<Item = KeyAddress> {
+        self.0.keys().copied()
+    }
+
+    /// Takes out the documents of search indexes, and returns their part of [`Self::bytes`].
+    pub fn remove_documents(&mut self) -> u64 {
+        self.0.extract_if(.., |_, copied| copied.is_document).map(|(_, copied)| copied.bytes()).sum()
+    }
+
+    fn add(&mut self, case: &Case<'_>, stamp: Timestamp, is_followed: bool) {
+        let Case { op, row, keyspace, .. } = *case;
+        let replaces_values = matches!(table::growth(op.header.code), Some(Growth::Strings))
+            || row.deletes_keys()
+            || row.name.ends_with("store");
+        if replaces_values && !keyspace.has_expiring_fields() {
+            return;
+        }
+        let has_one_key = row.keys.last == row.keys.first && row.check_keys.is_none();
+        let only_key = op.words().nth(usize::try_from(row.keys.first - 1).unwrap_or(0)).filter(|_| has_one_key);
+        let several_keys = (!has_one_key).then(|| op.possible_keys()).into_iter().flatten();
+        for key in only_key.into_iter().chain(several_keys) {
+            if let due_count @ 1.. = keyspace.due_field_count(key, op.header.database, stamp) {
+                self.add_key(case, key, |value| at_places(value, due_count as u64));
+            }
+            // § A later op may change the value under a name that is missing now.
+            if is_followed && (table::moves_values(op.header.code) || row.name == "copy") {
+                self.add_key(case, key, |_| Bound { scattered_bytes: u64::MAX, end_bytes: 0 });
+            } else if !replaces_values {
+                self.add_key(case, key, |value| case.bound(value, has_one_key));
+                let series = row.follows_links.then(|| keyspace.stored_series(key, op.header.database)).flatten();
+                for linked in series.iter().flat_map(TimeSeries::linked_keys) {
+                    self.add_key(case, linked, |value| at_places(value, 2));
+                }
+            }
+        }
+    }
+
+    /// `bound_of` gets the key's collection, or `None` for a string.
+    fn add_key(&mut self, case: &Case<'_>, key: &[u8], bound_of: impl FnOnce(Option<&Collection>) -> Bound) {
+        let database = case.op.header.database;
+        let stored = case.keyspace.read_owned(KeySlot::of_key(key), database, |bucket| {
+            let Lookup::Hit(entry) = bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) else { return None };
+            let bytes = entry.memory_bytes() as u64;
+            (bytes > INLINE_BYTES_MAX).then(|| (entry.address(), bytes, entry.collection()))
+        });
+        let Some((address, value_bytes, value)) = stored.flatten() else { return };
+        let Bound { scattered_bytes, end_bytes } = bound_of(value.as_ref());
+        if scattered_bytes > 0 || end_bytes > 0 {
+            let copied = self.0.entry(address).or_default();
+            copied.bound.scattered_bytes = copied.bound.scattered_bytes.saturating_add(scattered_bytes);
+            copied.bound.end_bytes = copied.bound.end_bytes.max(end_bytes);
+            copied.value_bytes = copied.value_bytes.max(value_bytes);
+            copied.is_document = database == 0
+                && value.is_some_and(|value| index_peak::is_indexed(key, value.value_type(), case.keyspace));
+        }
+    }
+}
+
+impl Copied {
+    fn bytes(&self) -> u64 {
+        self.bound.scattered_bytes.saturating_add(self.bound.end_bytes).min(self.value_bytes)
+    }
+}
+
+impl Case<'_> {
+    fn bound(&self, value: Option<&Collection>, has_one_key: bool) -> Bound {
+        let Some(value) = value else { return Bound { scattered_bytes: self.string_bytes(), end_bytes: 0 } };
+        let word_count = if has_one_key { self.op.words().skip(1).count().max(1) as u64 } else { FEW_PLACES };
+        match self.touched(value, word_count) {
+            Touched::Places(count) => at_places(Some(value), count),
+            Touched::Ends => Bound { scattered_bytes: 0, end_bytes: value.copied_bytes_max(FEW_PLACES, FEW_PLACES) },
+            Touched::RangeAndPlaces(count) => {
+                Bound { scattered_bytes: value.copied_bytes_max(FEW_PLACES, count), end_bytes: 0 }
+            }
+        }
+    }
+
+    /// An edit copies the pieces that it begins and ends in.
+    fn string_bytes(&self) -> u64 {
+        let piece_count = match self.row.name {
+            "append" | "setbit" | "pfadd" => 1,
+            "setrange" => 2,
+            "bitfield" => self.op.body.len().div_ceil(EDIT_BYTES_MIN),
+            _ => 0,
+        };
+        (piece_count * PIECE_BYTES) as u64
+    }
+
+    fn touched(&self, value: &Collection, word_count: u64) -> Touched {
+        let (name, per_word) = (self.row.name, |count: u64| Touched::Places(word_count.saturating_mul(count)));
+        match value.value_type() {
+            ValueType::List => match name {
+                "lrem" => Touched::Places(self.removed_item_count(&value.clone().into())),
+                "lset" | "linsert" => Touched::Places(2),
+                _ => Touched::Ends,
+            },
+            ValueType::Set if name == "spop" => Touched::Places(self.popped_count()),
+            ValueType::SortedSet if name.contains("pop") => Touched::RangeAndPlaces(self.popped_count()),
+            ValueType::SortedSet if name.starts_with("zremrange") => {
+                let count =
+                    self.op.with_args(|args| families::unlisted_member_count(name, args, &value.clone().into()));
+                Touched::RangeAndPlaces(count.unwrap_or(0) as u64)
+            }
+            ValueType::Stream => self.touched_of_stream(word_count),
+            ValueType::Json if self.op.extent().is_some_and(|extent| extent != Extent::Request) => {
+                Touched::Places(ALL_PLACES)
+            }
+            ValueType::Bloom => per_word(BloomFilter::from(value.clone()).probe_count() as u64 + 1),
+            ValueType::CountMin => per_word(CountMinSketch::from(value.clone()).dimensions().depth().into()),
+            ValueType::TopK => per_word(u64::from(TopK::from(value.clone()).dimensions().depth) + HEAP_PLACES),
+            ValueType::Cuckoo => match (name, CuckooFilter::from(value.clone()).header()) {
+                ("cf.compact", _) => Touched::Places(ALL_PLACES),
+                ("cf.del", header) if header.is_compaction_due(1) => Touched::Places(ALL_PLACES),
+                (_, header) => per_word(u64::from(header.dimensions.displacement_count) + 1),
+            },
+            ValueType::TDigest => Touched::Places(ALL_PLACES),
+            ValueType::String | ValueType::Hash | ValueType::Set | ValueType::SortedSet => per_word(1),
+            ValueType::Json | ValueType::TimeSeries | ValueType::VectorSet => per_word(1),
+        }
+    }
+
+    /// A stream's first tree has its entries, and the others what it knows about groups and producers.
+    fn touched_of_stream(&self, word_count: u64) -> Touched {
+        let has_word = |wanted: &[&str]| {
+            let is_wanted = |word: &[u8]| wanted.iter().any(|wanted| word.eq_ignore_ascii_case(wanted.as_bytes()));
+            self.op.words().skip(1).any(is_wanted)
+        };
+        match self.row.name {
+            "xreadgroup" if self.reads_only_new_entries() && !has_word(&["claim"]) => Touched::Places(FEW_PLACES),
+            "xreadgroup" | "xautoclaim" | "xgroup|destroy" | "xgroup|delconsumer" | "xcfgset" => {
+                Touched::RangeAndPlaces(ALL_PLACES)
+            }
+            "xadd" | "xtrim" if has_word(&["acked"]) => Touched::Places(ALL_PLACES),
+            "xadd" | "xtrim" if has_word(&["delref"]) => Touched::RangeAndPlaces(ALL_PLACES),
+            "xadd" if has_word(&["idmp", "idmpauto"]) => Touched::Places(FEW_PLACES),
+            "xadd" | "xtrim" => Touched::Ends,
+            _ => Touched::Places(word_count),
+        }
+    }
+
+    fn reads_only_new_entries(&self) -> bool {
+        let streams: Vec<_> = self.op.words().skip_while(|word| !word.eq_ignore_ascii_case(b"streams")).collect();
+        streams.iter().rev().take(streams.len() / 2).all(|id| *id == b">")
+    }
+
+    /// A pop's count is its last word, if it has one.
+    fn popped_count(&self) -> u64 {
+        let last = self.op.words().skip(1).last().filter(|_| !self.row.name.starts_with("bzpop"));
+        last.and_then(parse_integer).map_or(1, i64::unsigned_abs)
+    }
+
+    fn removed_item_count(&self, list: &List) -> u64 {
+        let word = |position| self.op.words().nth(position).unwrap_or_default();
+        let limit = parse_integer(word(1)).map(i64::unsigned_abs).filter(|count| *count > 0).unwrap_or(ALL_PLACES);
+        if self.precision == Precision::Quick || limit <= FEW_PLACES {
+            return limit;
+        }
+        let element = word(2);
+        limit.min(list.iter().filter(|item| **item == *element).count() as u64)
+    }
+}
+
+fn at_places(value: Option<&Collection>, count: u64) -> Bound {
+    Bound { scattered_bytes: value.map_or(0, |value| value.copied_bytes_max(count, count)), end_bytes: 0 }
+}
