@@ -33,7 +33,9 @@ pub use credit::{Application, Offer, Tally};
 pub use indexing::{Fields, IndexId, Purse};
 pub use memory::{MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyRoom, TICKET_LEVEL};
-pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, Reach};
+pub use proposal::{
+    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, Reach, Refusal,
+};
 #[cfg(debug_assertions)]
 pub use replica::TROUBLE_BYTES_MAX;
 pub(crate) use replica::meta;
@@ -54,4 +56,5 @@ pub use state_machine::{Witnessed, set_probe};
 
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: kvorum_command::CountingAllocator = kvorum_command::CountingAllocator;
+static ALLOCATOR: kvorum_runtime::meter::Metered<std::alloc::System> =
+    kvorum_runtime::meter::Metered(std::alloc::System);

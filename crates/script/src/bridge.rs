@@ -6,10 +6,11 @@
 //! § No lock here is held while Lua code runs or allocates, since a Lua error is a `longjmp`.
 
 use std::cell::Cell;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use kvorum_protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
-use mlua::Lua;
+use mlua::{Lua, WeakLua};
 use parking_lot::Mutex;
 
 use crate::host::{Host, Limits, Permission, Stop};
@@ -41,8 +42,13 @@ pub struct Bridge {
     is_resp3: AtomicBool,
     work: AtomicUsize,
     memory_bytes: AtomicUsize,
+    /// The largest heap that the run's limit allows, and the largest that the host has room for now.
+    ceiling_bytes: AtomicUsize,
     heap_bytes_max: AtomicUsize,
+    /// The heap after the last collection.
+    live_bytes: AtomicUsize,
     collect_at_bytes: AtomicUsize,
+    lua: OnceLock<WeakLua>,
 }
 
 /// A command on its way to the host, and the host's answer.
@@ -72,9 +78,12 @@ impl Bridge {
     ) -> Result<T, Stop> {
         let heap_bytes = lua.used_memory();
         self.memory_bytes.store(limits.memory_bytes, Relaxed);
-        self.heap_bytes_max.store(heap_bytes.saturating_add(limits.memory_bytes), Relaxed);
-        self.collect_at_bytes.store(heap_bytes.saturating_add(limits.memory_bytes / 2), Relaxed);
+        self.ceiling_bytes.store(heap_bytes.saturating_add(limits.memory_bytes), Relaxed);
+        self.heap_bytes_max.store(self.ceiling_bytes.load(Relaxed), Relaxed);
+        self.note_collection(heap_bytes);
+        self.lua.get_or_init(|| lua.weak());
         self.set_protocol(Protocol::Resp2);
+        let body = || self.follow_room(heap_bytes, 0).and_then(|()| body());
         // The script's own errors are values by now. What remains is Lua running out of heap or stack.
         let value = lend_host(host, body).map_err(|_| self.note_stop(Stop::MemoryLimit))?;
         if self.is_stopped() { Err(self.note_stop(Stop::Abandoned)) } else { Ok(value) }
@@ -91,27 +100,56 @@ impl Bridge {
 
     /// Stops the run unless a heap of `heap_bytes` has room for `bytes` more.
     pub fn check_heap(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
-        if heap_bytes.saturating_add(bytes) > self.heap_bytes_max.load(Relaxed) {
+        let wanted_bytes = heap_bytes.saturating_add(bytes);
+        if wanted_bytes > self.heap_bytes_max.load(Relaxed) && wanted_bytes <= self.ceiling_bytes.load(Relaxed) {
+            self.follow_room(heap_bytes, bytes)?;
+        }
+        if wanted_bytes > self.heap_bytes_max.load(Relaxed) { Err(self.stop(Stop::MemoryLimit)) } else { Ok(()) }
+    }
+
+    /// Stops the run if a buffer outside the heap may not grow to `bytes`.
+    pub fn check_buffer(&self, bytes: usize) -> mlua::Result<()> {
+        let lacks_room = || with_host(|host| host.room(bytes)).flatten().is_some_and(|room_bytes| room_bytes < bytes);
+        if bytes > self.memory_bytes.load(Relaxed) || (bytes > KEPT_BYTES_MAX && lacks_room()) {
             return Err(self.stop(Stop::MemoryLimit));
         }
         Ok(())
     }
 
-    /// Stops the run if a buffer outside the heap may not grow to `bytes`.
-    pub fn check_buffer(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > self.memory_bytes.load(Relaxed) { Err(self.stop(Stop::MemoryLimit)) } else { Ok(()) }
-    }
-
     /// The instruction hook.
     pub(crate) fn tick(&self, stack: &mut Stack<'_>) -> mlua::Result<()> {
         let heap_bytes = stack.heap_bytes();
+        self.follow_room(heap_bytes, 0)?;
         // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining room is used.
         if heap_bytes > self.collect_at_bytes.load(Relaxed) {
             stack.collect_garbage();
+            self.follow_room(stack.heap_bytes(), 0)?;
             self.check_heap(stack.heap_bytes(), 0)?;
-            self.collect_at_bytes.store(stack.heap_bytes().midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
+            self.note_collection(stack.heap_bytes());
         }
         self.spend_ticks(1, heap_bytes)
+    }
+
+    fn note_collection(&self, live_bytes: usize) {
+        self.live_bytes.store(live_bytes, Relaxed);
+        self.collect_at_bytes.store(live_bytes.midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
+    }
+
+    /// § Makes Lua's own limit follow the room that the host has reserved, because one instruction can allocate any
+    /// amount. The script is about to need `bytes`.
+    #[inline]
+    fn follow_room(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
+        let Some(room_bytes) = with_host(|host| host.room(bytes)).flatten() else { return Ok(()) };
+        let bytes_max = heap_bytes.saturating_add(room_bytes).min(self.ceiling_bytes.load(Relaxed));
+        self.collect_at_bytes.fetch_min(self.live_bytes.load(Relaxed).midpoint(bytes_max), Relaxed);
+        if self.heap_bytes_max.swap(bytes_max, Relaxed) != bytes_max
+            && let Some(lua) = self.lua.get().and_then(WeakLua::try_upgrade)
+            // Outside of `limited` there is no limit, and it stays so.
+            && lua.set_memory_limit(bytes_max)? == 0
+        {
+            lua.set_memory_limit(0)?;
+        }
+        Ok(())
     }
 
     /// Counts as much work as `count` calls of the hook. One instruction can copy or compare the largest string, so a

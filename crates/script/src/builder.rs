@@ -8,6 +8,10 @@ use crate::stack::{Stack, Step};
 
 /// Steps in one batch. Most replies, argument lists and decoded values take fewer.
 const BATCH_STEPS: usize = 64;
+/// The host is asked for the memory of a string of this length, instead of being surprised by it.
+const LONG_BYTES_MIN: usize = 64 << 10;
+/// What Lua allocates for a string beside its bytes.
+pub(crate) const STRING_HEADER_BYTES: usize = 25;
 
 pub(crate) struct Builder<'a> {
     pub(crate) stack: Stack<'a>,
@@ -34,6 +38,10 @@ impl<'a> Builder<'a> {
     }
 
     pub(crate) fn string(&mut self, bytes: &'a [u8]) -> mlua::Result<()> {
+        if bytes.len() >= LONG_BYTES_MIN {
+            self.flush()?;
+            self.bridge.check_heap(self.stack.heap_bytes(), STRING_HEADER_BYTES + bytes.len())?;
+        }
         self.push(Step::String(bytes.into()))
     }
 

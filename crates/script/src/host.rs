@@ -14,6 +14,13 @@ pub trait Host {
     /// Decides whether the script goes on. Called after every few thousand Lua instructions, so it must be quick.
     fn poll(&mut self) -> Result<(), Stop>;
 
+    /// How much the script may allocate from now on, if the host limits that beside [`Limits`]. The script needs
+    /// `bytes` at once. Called after every hundred Lua instructions or so.
+    #[doc(hidden)]
+    fn room(&mut self, _bytes: usize) -> Option<usize> {
+        None
+    }
+
     /// Answers `redis.acl_check_cmd`. `args` is never empty.
     fn permission(&mut self, _args: &Args<'_>) -> Permission {
         Permission::Granted

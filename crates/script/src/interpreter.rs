@@ -7,7 +7,7 @@ use kvorum_protocol::Reply;
 use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib};
 
 use crate::bridge::TICK_INSTRUCTIONS;
-use crate::builder::Builder;
+use crate::builder::{Builder, STRING_HEADER_BYTES};
 use crate::error::ScriptError;
 use crate::failure::Failure;
 use crate::host::{Host, Limits, Stop};
@@ -23,8 +23,6 @@ const IDLE_HEAP_BYTES_MAX: usize = 64 << 20;
 const IDLE_GARBAGE_BYTES_MAX: usize = 4 << 20;
 /// The least number of compiled scripts at which those that left the cache are freed.
 const SWEEP_COUNT_MIN: usize = 64;
-/// What Lua allocates for a string beside its bytes.
-const STRING_HEADER_BYTES: usize = 25;
 
 pub struct Interpreter {
     sandbox: Sandbox,

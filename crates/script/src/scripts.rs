@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_runtime::ledger::{Ledger, Part, Reservation, Share};
 use parking_lot::Mutex;
 
 use crate::cache::{CACHE_BYTES_MAX, Cache, Origin};
@@ -23,10 +23,6 @@ const LIGHT_HEAP_BYTES_MAX: usize = 8 << 20;
 /// The cache and the idle interpreters may each take this part of the node's memory limit. They last, so they count as
 /// overhead and take no grant.
 const LIMIT_PART: u64 = 32;
-/// A run may take this part of the free memory. Its reply, and each command that it sends, may be as large again.
-const FREE_PART: u64 = 3;
-/// § A run gets this much even from a node that has nothing free, so a small script is never refused.
-const ASSURED_BYTES: u64 = 2 << 20;
 
 #[derive(Default)]
 pub struct Scripts {
@@ -61,21 +57,12 @@ impl Scripts {
         Self { ledger, ..Self::default() }
     }
 
-    /// As much as one run may add to its heap now, and at most `bytes_max`.
+    /// The limits of code that is compiled or loaded, which hold for as long as the reservation lives.
     #[doc(hidden)]
-    pub fn grant_heap(&self, bytes_max: usize) -> Grant {
-        let free_bytes = self.ledger.balance().grantable_bytes().max(0).unsigned_abs();
-        let mut grant = Grant::new(&self.ledger, Part::Scripts);
-        if !grant.try_resize((free_bytes / FREE_PART).max(ASSURED_BYTES).min(bytes_max as u64)) {
-            grant.record(ASSURED_BYTES.min(bytes_max as u64));
-        }
-        grant
-    }
-
-    /// The free memory at which [`Self::grant_heap`] grants this much.
-    #[doc(hidden)]
-    pub fn free_bytes_for_heap(bytes: usize) -> u64 {
-        bytes as u64 * FREE_PART
+    pub fn reserve_heap(&self, bytes_max: usize) -> (Limits, Reservation) {
+        let mut reservation = Reservation::new(&self.ledger, Part::Scripts);
+        let memory_bytes = bytes_max.min(reservation.keep_ahead(Share::Third, bytes_max as u64) as usize);
+        (Limits { memory_bytes }, reservation)
     }
 
     fn kept_bytes_max(&self) -> usize {
@@ -110,8 +97,7 @@ impl Scripts {
         let time = ProcessorTime::start();
         let mut poll =
             || if time.has_reached(COMPILE_TIME_MAX, Boottime::now()) { Err(Stop::TimeLimit) } else { Ok(()) };
-        let grant = self.grant_heap(COMPILE_BYTES_MAX);
-        let limits = Limits { memory_bytes: grant.bytes() as usize };
+        let (limits, _reservation) = self.reserve_heap(COMPILE_BYTES_MAX);
         match self.with_interpreter(|interpreter| interpreter.load_script(&script, limits, &mut PollOnly(&mut poll))) {
             Ok(()) => {
                 let mut cache = self.cache.lock();

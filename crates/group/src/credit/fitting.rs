@@ -1,11 +1,15 @@
 //! Sums the bounds of an entry's ops, as long as they fit. Hot path.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Forecast, Outline, Peak, Precision, is_amplifying};
+use kvorum_command::{Forecast, Outline, Peak, Precision, grows, is_amplifying};
 use kvorum_keyspace::{Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
+use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 
+use crate::credit::rehearsal::{copying_bytes, load_keys, loading_bytes};
 use crate::credit::room::{Room, needed_bytes};
 
 /// An entry that is being formed. An op that was not added may still make the bounds of later ops higher.
@@ -15,6 +19,7 @@ pub(crate) struct Fitting {
     /// What is left behind the entries in flight.
     pub room: Room,
     pub peak: Peak,
+    last: Peak,
     /// What the ops may add to the data beyond the size of their requests.
     pub unannounced_bytes: u64,
     /// The peak with an op that did not fit, if waiting may help and it needs at most `awaited_bytes_max`.
@@ -24,7 +29,8 @@ pub(crate) struct Fitting {
 
 impl Fitting {
     pub fn new(forecast: Forecast, room: Room) -> Self {
-        Self { forecast, room, peak: Peak::default(), unannounced_bytes: 0, lacked: None, awaited_bytes_max: 0 }
+        let (peak, last) = Default::default();
+        Self { forecast, room, peak, last, unannounced_bytes: 0, lacked: None, awaited_bytes_max: 0 }
     }
 
     /// Adds the ops if they all fit without a loan.
@@ -76,40 +82,81 @@ impl Fitting {
         self.peak.shared_bytes = self.peak.shared_bytes.min(growth_bytes);
     }
 
+    /// Adds ops that cannot be parted, by their quick bounds and with a loan. They must be the entry's only ops.
+    pub fn try_add_whole(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
+        self.forecast.count_all_words();
+        let mut strictest = None;
+        for op in Outline::all(ops) {
+            let mut own = self.forecast.add(op, keyspace);
+            if grows(op.header.code) {
+                // A long string that shares its entry with other ops is copied out of it.
+                own.kept_bytes = own.kept_bytes.max(own.counted_bytes.min(own.logged_bytes));
+                strictest = Some(op);
+            } else if op.deletes_keys() {
+                own.working_bytes = 0;
+            }
+            self.keep_if(true, op, own);
+        }
+        let Some(op) = strictest.or_else(|| Outline::all(ops).next()) else { return true };
+        let admits = |room: Room| room.admits(op, Peak::default(), self.peak);
+        let fits = admits(self.room.for_built_entry(self.peak));
+        let may_wait = needed_bytes(self.peak) <= self.awaited_bytes_max && admits(self.room.hoped());
+        self.lacked = (!fits && may_wait).then_some(self.peak);
+        fits
+    }
+
     /// Whether ops that cannot be parted fit, if they are next to be applied to `keyspace`. Unless their quick bounds
     /// fit, they are rehearsed on a scratch copy, so that each can be measured exactly. § This may block for long.
-    pub fn fits_whole(mut self, ops: &[u8], keyspace: &Keyspace, entry: EntryFacts) -> bool {
+    pub fn fits_whole(mut self, ops: &[u8], keyspace: &Keyspace, entry: EntryFacts, ledger: &Arc<Ledger>) -> bool {
         if self.try_add(ops, keyspace) {
             return true;
         }
-        let mut scratch = Scratch::new(keyspace);
-        scratch.begin_entry(entry.seq);
+        let unrehearsed = Self::new(Forecast::new(entry.level, []), self.room);
+        // Apply changes the values in place, so ops may fit although their rehearsal does not.
+        self.rehearse(ops, keyspace, entry, ledger).unwrap_or_else(|| { unrehearsed }.try_add_whole(ops, keyspace))
+    }
 
+    /// `None` if this node has no memory for the rehearsal.
+    fn rehearse(
+        mut self,
+        mut ops: &[u8],
+        keyspace: &Keyspace,
+        entry: EntryFacts,
+        ledger: &Arc<Ledger>,
+    ) -> Option<bool> {
+        let (mut reservation, mut scratch) = (Reservation::new(ledger, Part::Writes), Scratch::new(keyspace));
+        scratch.begin_entry(entry.seq);
         scratch.link_like(keyspace);
-        // In one of several groups, an op reaches only the key slots that it names.
-        if scratch.load_all(keyspace).is_err() {
-            for key_slot in op::key_slots_of(ops) {
-                let _ = scratch.load_key_slot(keyspace, key_slot);
-            }
-        }
-        let (mut rest, count) = (ops, Outline::all(ops).count());
-        Outline::all(ops).enumerate().all(|(number, outline)| {
-            let own = rest.split_off(..op::HEADER_BYTES + outline.body.len()).expect("the op was found in these bytes");
+        for (outline, number) in Outline::all(ops).zip(0..) {
+            let own = ops.split_off(..op::HEADER_BYTES + outline.body.len()).expect("the op was found in these bytes");
+            let runs = !outline.header.code.is_group_wide() && {
+                reservation.reserve(loading_bytes(&scratch, keyspace, outline))?;
+                load_keys(&mut scratch, keyspace, outline).is_ok()
+            };
             self.limit_kept(scratch.growth_bytes());
-            let fits = self.try_add_measured(outline, scratch.keyspace());
-            if fits && number + 1 < count && !outline.header.code.is_group_wide() {
+            if !self.try_add_measured(outline, scratch.keyspace()) {
+                return Some(false);
+            }
+            if runs && !ops.is_empty() {
+                reservation.reserve(self.scratch_bytes(outline) + copying_bytes(&scratch, outline, entry.stamp))?;
                 let op = op::decode(&mut Bytes::copy_from_slice(own)).ok().flatten().expect("it was encoded here");
-                let position = Position { index: entry.seq, op: number as u32 };
+                let position = Position { index: entry.seq, op: number };
                 let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
             }
-            fits
-        })
+        }
+        Some(true)
+    }
+
+    /// What the op that was added last allocates on a scratch keyspace, beside the copies of shared values.
+    #[inline]
+    pub fn scratch_bytes(&self, op: Outline<'_>) -> u64 {
+        op.body.len() as u64 + self.last.kept_bytes + self.last.working_bytes
     }
 
     #[inline]
     fn keep_if(&mut self, fits: bool, op: Outline<'_>, own: Peak) -> bool {
         if fits {
-            self.peak = self.peak.then(own);
+            (self.peak, self.last) = (self.peak.then(own), own);
             self.unannounced_bytes = self.unannounced_bytes.saturating_add(unannounced_by(op, own));
         }
         fits

@@ -8,11 +8,13 @@
 //! itself when it applies.
 //!
 //! `offers` is the leader's side and `loans` the follower's, `room` is what the offers leave for one group, and
-//! `fitting` sums the bounds of an entry's ops. The proposer uses them in `group/proposer/admission/`.
+//! `fitting` sums the bounds of an entry's ops, if need be in a `rehearsal`. The proposer uses them in
+//! `group/proposer/admission/`.
 
 mod fitting;
 mod loans;
 mod offers;
+mod rehearsal;
 mod room;
 
 pub(crate) use fitting::Fitting;
@@ -20,4 +22,5 @@ pub use loans::Application;
 pub(crate) use loans::Loans;
 pub(crate) use offers::{Credit, Loan};
 pub use offers::{Offer, Tally};
+pub(crate) use rehearsal::{copying_bytes, load_keys, loading_bytes};
 pub(crate) use room::{Room, Spare, needed_bytes};

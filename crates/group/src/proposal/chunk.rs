@@ -25,6 +25,8 @@ const ENTRY_BYTES_MIN: usize = 32 << 10;
 const OP_OVERHEAD_BYTES: usize = 24;
 /// Room behind a large op for the marker of a forwarded call.
 const TRAILER_BYTES: usize = 48;
+/// The marker of transactions has a short note too.
+const WHOLE_TRAILER_BYTES: usize = 2 * TRAILER_BYTES;
 /// Limit on the memory that is reserved for ops that may never be added.
 const RESERVED_BYTES_MAX: usize = 4 << 10;
 
@@ -47,6 +49,8 @@ pub enum Item {
     /// The next logged op, whose reply is discarded: for example, the deletion of due keys that a read or the
     /// background task found.
     Silent,
+    /// So many logged ops of transactions and scripts, which their evaluation has answered.
+    Evaluated(u32),
     /// A read that rides along unlogged and is answered at apply, after the ops before it.
     Read { target: Target, args: OwnedArgs, marking: Marking },
     /// Not logged and not answered.
@@ -77,6 +81,8 @@ pub struct Chunk {
     pub(crate) items: Vec<Item>,
     /// The chunk's entry is synced in every fsync mode.
     pub(crate) durable: bool,
+    /// The ops are those of transactions. § They get an entry of their own, and are never divided.
+    pub(crate) is_whole: bool,
     /// An op may follow the compaction rules of a time series.
     pub(crate) follows_links: bool,
     /// A ride-along read may take long under its locks.
@@ -169,6 +175,13 @@ pub struct ChunkJob {
     pub job: Box<Job>,
 }
 
+impl Item {
+    /// Whether the chunk's outcome has a reply for it.
+    pub(crate) fn is_answered(&self) -> bool {
+        !matches!(self, Self::Silent | Self::Evaluated(_) | Self::Cue(_))
+    }
+}
+
 impl Chunk {
     /// A chunk for ops of the first feature level. `Group::new_chunk` makes one for all ops that the cluster allows.
     pub fn new(protocol: Protocol) -> Self {
@@ -190,6 +203,7 @@ impl Chunk {
             op_count: 0,
             items: Vec::new(),
             durable: false,
+            is_whole: false,
             follows_links: false,
             has_long_read: false,
             read_bytes: 0,
@@ -236,11 +250,28 @@ impl Chunk {
         self.with_requests(bytes, Requests::Plan(Box::new(plan), reach))
     }
 
+    /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops. The
+    /// chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
+    #[doc(hidden)]
+    pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
+        self.check_evaluation_level().ok()?;
+        (self.is_whole, self.room) = (true, batch::HEADER_BYTES);
+        self.ops.reserve(self.room + bytes + WHOLE_TRAILER_BYTES);
+        self.ops.resize(self.room, 0);
+        plan(&mut self).then_some(())?;
+        // The rest was never touched, so it takes no memory. Without it the ops become the entry as they are.
+        drop(self.ops.split_off(self.ops.capacity().min(self.ops.len() + WHOLE_TRAILER_BYTES)));
+        Some(self)
+    }
+
     fn with_requests(self, bytes: usize, requests: Requests) -> Result<Self, WireError> {
-        if self.level < EVALUATION_LEVEL {
-            return Err(WireError::FeatureLevel { needed: EVALUATION_LEVEL, current: self.level });
-        }
+        self.check_evaluation_level()?;
         Ok(Self { read_bytes: bytes, requests: Some(Box::new(requests)), ..self })
+    }
+
+    fn check_evaluation_level(&self) -> Result<(), WireError> {
+        let (needed, current) = (EVALUATION_LEVEL, self.level);
+        if current < needed { Err(WireError::FeatureLevel { needed, current }) } else { Ok(()) }
     }
 
     /// Whether it is a chunk of transactions and scripts that the proposer has yet to turn into ops.
@@ -388,12 +419,13 @@ impl Chunk {
         if count >= self.op_count as usize {
             return;
         }
+        assert!(!self.is_whole, "a transaction is never divided");
         let bytes: usize = Outline::all(self.op_bytes()).take(count).map(|op| op::HEADER_BYTES + op.body.len()).sum();
         self.ops.truncate(self.room + bytes);
         self.op_count = count as u32;
         let mut logged = (0..self.items.len()).filter(|index| matches!(self.items[*index], Item::Op | Item::Silent));
         let last = logged.nth(count - 1).expect("each op has an item");
-        let answered = self.items.drain(last + 1..).filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
+        let answered = self.items.drain(last + 1..).filter(Item::is_answered).count();
         self.items.extend((0..answered).map(|_| Item::Deferred));
     }
 

@@ -15,6 +15,8 @@
 //! the applied stamp and its own.
 
 mod commands;
+mod memory;
+mod whole;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,7 +28,9 @@ use kvorum_keyspace::{Change, Keyspace, Listening, NotOwned, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::{Boottime, ProcessorTime, Timestamp};
+use kvorum_runtime::ledger::Reservation;
 use kvorum_runtime::planted::{self, Bug};
+pub use memory::Refusal;
 
 use crate::credit::Fitting;
 use crate::proposal::chunk::{Chunk, Item};
@@ -56,8 +60,14 @@ pub struct Evaluation<'a> {
     is_abandoned: &'a AtomicBool,
     allowance: Allowance,
     fitting: &'a mut Fitting,
-    /// The last write was not run, because the nodes may lack the memory for it.
-    has_refused: bool,
+    reservation: Reservation,
+    /// Why the last command was not run, if the request must not simply be sent again.
+    refusal: Option<Refusal>,
+    /// The request under way could be logged without an evaluation, and one of this chunk should be.
+    may_plan: bool,
+    needs_plan: bool,
+    /// Whether any key is due at the entry's stamp. `None` until a command has read the whole keyspace.
+    has_due_keys: Option<bool>,
     /// The writes so far.
     chunk: Chunk,
     /// The number and the bytes of the ops that belong to finished requests.
@@ -100,6 +110,7 @@ pub struct Lent<'a> {
     pub is_abandoned: &'a AtomicBool,
     pub allowance: Allowance,
     pub(crate) fitting: &'a mut Fitting,
+    pub reservation: Reservation,
     /// The evaluation runs on the group's worker.
     pub is_brief: bool,
 }
@@ -120,7 +131,18 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
-        let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, fitting, is_brief } = lent;
+        let Lent {
+            source,
+            watches,
+            scratch,
+            applied,
+            blocked,
+            is_abandoned,
+            allowance,
+            fitting,
+            reservation,
+            is_brief,
+        } = lent;
         debug_assert!(blocked.is_sorted(), "blocked key slots are searched by bisection");
         scratch.begin_entry(entry.seq);
         fitting.room.is_for_evaluation = true;
@@ -140,7 +162,11 @@ impl<'a> Evaluation<'a> {
             allowance,
             kept_peak: fitting.peak,
             fitting,
-            has_refused: false,
+            reservation,
+            refusal: None,
+            may_plan: false,
+            needs_plan: false,
+            has_due_keys: None,
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,
@@ -231,29 +257,6 @@ impl<'a> Evaluation<'a> {
         self.scratch.growth_bytes()
     }
 
-    /// Whether the writes so far have used up the memory that the limit leaves them.
-    #[doc(hidden)]
-    pub fn is_out_of_memory(&self) -> bool {
-        self.growth_bytes() > self.allowance.request_bytes
-    }
-
-    /// After an error of [`Self::run`]: whether the request must be answered with OOM instead of being sent again.
-    #[doc(hidden)]
-    pub fn take_refusal(&mut self) -> bool {
-        std::mem::take(&mut self.has_refused)
-    }
-
-    /// The request could not run with `free_bytes`. True if it has overrun, and will wait until more is free. § A
-    /// script that allocates without end must not empty a cache, so that ends at a third of what evictions could free.
-    #[doc(hidden)]
-    pub fn awaits_more_than(&mut self, free_bytes: u64) -> bool {
-        let may_wait = free_bytes <= (self.fitting.room.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
-        if may_wait {
-            (self.fitting.lacked, self.has_overrun) = (Some(Peak::working(free_bytes)), true);
-        }
-        may_wait
-    }
-
     /// Whether the current chunk may have written to this key.
     #[doc(hidden)]
     pub fn may_have_written(&self, key: &[u8]) -> bool {
@@ -289,7 +292,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(super) fn begin_chunk(&mut self) {
-        (self.chunk_start, self.needs_entry) = ((self.op_count(), self.cues.len()), false);
+        (self.chunk_start, self.needs_entry, self.needs_plan) = ((self.op_count(), self.cues.len()), false, false);
     }
 
     #[doc(hidden)]
@@ -356,11 +359,11 @@ impl<'a> Evaluation<'a> {
         }
         self.chunk.items.clear();
         let mut placed = 0;
+        let mut ops_until = |end: u32| Some(end - std::mem::replace(&mut placed, end)).filter(|count| *count > 0);
         for (first_op, cue) in self.cues.drain(..) {
-            self.chunk.items.extend((placed..first_op).map(|_| Item::Silent).chain([Item::Cue(cue)]));
-            placed = first_op;
+            self.chunk.items.extend(ops_until(first_op).map(Item::Evaluated).into_iter().chain([Item::Cue(cue)]));
         }
-        self.chunk.items.extend((placed..self.kept.0).map(|_| Item::Silent));
+        self.chunk.items.extend(ops_until(self.kept.0).map(Item::Evaluated));
         self.chunk.items.extend((self.cue_bytes > CUE_BYTES_MAX).then_some(Item::Cue(Cue::Overflowed)));
         (self.chunk, growth_bytes)
     }

@@ -31,7 +31,9 @@ impl Chunk {
                     words: args.args().iter().map(Bytes::copy_from_slice).collect(),
                 }),
                 Item::Cue(_) => (),
-                Item::Silent | Item::Deferred => unreachable!("neither precedes a write in a marked chunk"),
+                Item::Silent | Item::Evaluated(_) | Item::Deferred => {
+                    unreachable!("none precedes a write in a marked chunk")
+                }
             }
         }
         mark.reply_count = op_count as usize + reads.len();

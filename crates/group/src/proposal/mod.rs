@@ -26,7 +26,7 @@ pub use cadence::Cadence;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
 pub use cue::Cue;
 pub use cycle::Cycle;
-pub use evaluation::{Allowance, Evaluation, Lent};
+pub use evaluation::{Allowance, Evaluation, Lent, Refusal};
 pub use group_commit::Cohorts;
 pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};

@@ -29,6 +29,8 @@ pub struct PendingEntry {
     pub _place: (Place, Ticket),
     /// When the entry was proposed, for the commit latency metric.
     pub proposed: std::time::Instant,
+    /// The memory that the entry was admitted for; `u64::MAX` if it holds no client's writes.
+    pub bytes_max: u64,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +144,7 @@ mod tests {
             (Arc::new(Window::default()).enter(Default::default()), Arc::new(Cycle::default()).enter(GroupId(1)));
         let submissions = vec![Submission::new(Chunk::new(Protocol::Resp2), outcome)];
         pending.push(PendingEntry {
+            bytes_max: u64::MAX,
             leader: leader(term),
             seq,
             submissions,

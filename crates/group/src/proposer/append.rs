@@ -83,6 +83,7 @@ impl Appender {
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
+        let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.peak.bytes());
         let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
         let traces = submissions.iter().filter_map(|submission| submission.chunk.trace.clone());
@@ -91,7 +92,7 @@ impl Appender {
             None => self.log.traced.note_proposal(leader, seq, traces),
         }
         let proposed = std::time::Instant::now();
-        self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
+        self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed, bytes_max });
         if let Some(next) = direct_id
             && self.write_directly(next, &header, batch.clone(), &ops).await
         {

@@ -26,6 +26,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::LeaderId;
 use kvorum_raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use kvorum_raft::blocking;
+use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_runtime::planted::{self, Bug};
 use tokio::time::Instant;
 
@@ -81,6 +82,8 @@ struct Job {
     fitting: Fitting,
     /// The key slots that entries in flight may change; see `overlay.rs`.
     blocked: Vec<KeySlot>,
+    /// The memory that an earlier try has lacked and waited for.
+    lacked_bytes: u64,
 }
 
 impl Evaluator {
@@ -96,6 +99,32 @@ impl Evaluator {
     /// Returns when [`Self::forget_applied`] may find something to drop. Cancel-safe.
     pub async fn may_forget(&self) {
         self.overlay.shrinks().await;
+    }
+
+    /// Takes the transactions that their connections have planned out of `submissions`, and proposes an entry for each.
+    /// `None` if the leadership has ended or is being handed over.
+    pub async fn propose_whole(
+        &mut self,
+        round: &mut Round<'_>,
+        admission: &mut Admission,
+        submissions: &mut Vec<Submission>,
+    ) -> Option<()> {
+        while let Some(index) = submissions.iter().position(|submission| submission.chunk.is_whole) {
+            round.await_applied().await?;
+            self.forget_applied();
+            let mut whole = vec![submissions.remove(index)];
+            whole.retain(|submission| !submission.is_abandoned());
+            let is_leading = whole.is_empty() || admission.propose_whole(round, &mut whole).await.is_some();
+            reroute(whole);
+            is_leading.then_some(())?;
+        }
+        // § The clients that these entries wake must be served ahead of later writes.
+        round.await_applied().await
+    }
+
+    /// To be called before `submissions` are proposed without an evaluation; see [`Overlay::release_for`].
+    pub fn release_for(&mut self, submissions: &[Submission]) {
+        self.overlay.release_for(submissions, &self.state);
     }
 
     /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain writes
@@ -141,6 +170,7 @@ impl Evaluator {
         if planted::is(Bug::EntryChangedAfterEvaluation) {
             parts.splice(..0, submissions.drain(..));
         }
+        self.release_for(&parts[1..]);
         let load = Some(admission.spend(fitting, loan));
         round
             .propose_as(Proposal { kind: BatchKind::Isolated, entry, submissions: parts, load, evaluated_bytes })
@@ -183,7 +213,8 @@ impl Evaluator {
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
         let (allowance, fitting) = (admission.allowance(), admission.begin_fitting(round));
-        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
+        let lacked_bytes = if is_brief { 0 } else { admission.waiting.take_lacked_bytes() };
+        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default(), lacked_bytes };
         let evaluated = if job.requests.is_empty() {
             let (done, unlogged, left) = Default::default();
             let Job { ops, fitting, .. } = job;
@@ -303,7 +334,12 @@ impl Job {
         let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
         let (applied, blocked) = (state.stamp(), &self.blocked[..]);
         let (allowance, mut fitting) = (self.allowance, self.fitting);
+        let mut reservation = Reservation::new(&state.room.ledger, Part::Scripts);
+        reservation.may_block = !is_brief;
+        // § Other groups' writes must not fill the room that a cache has made for this try.
+        reservation.evict_for(self.lacked_bytes);
         let lent = Lent {
+            reservation,
             source,
             watches,
             scratch,

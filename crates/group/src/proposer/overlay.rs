@@ -17,15 +17,18 @@
 
 use std::sync::Arc;
 
-use kvorum_command::Outline;
+use kvorum_command::{Copies, Outline, Precision};
 use kvorum_keyspace::{Keyspace, Scratch};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::planted::{self, Bug};
 
 use crate::proposal::{Submission, Window};
+use crate::state_machine::GroupState;
 
 /// With more bytes than this in flight, an evaluation waits for the entries instead of searching their ops.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+/// The most that one entry may have to copy because the overlay holds its values.
+const COPIED_BYTES_MAX: u64 = 512 << 10;
 
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -35,6 +38,8 @@ pub struct Overlay {
     window: Option<Arc<Window>>,
     /// The scratch keyspace lacks the writes of all entries before this one.
     first_seq: u64,
+    /// The entry that was evaluated last.
+    last_seq: u64,
 }
 
 impl Overlay {
@@ -73,6 +78,7 @@ impl Overlay {
 
     /// Call this after evaluating entry `seq`.
     pub fn end_entry(&mut self, window: &Arc<Window>, seq: u64) {
+        self.last_seq = seq;
         if self.scratch.as_ref().is_none_or(|scratch| scratch.is_empty()) {
             (self.window, self.first_seq) = (None, seq + 1);
         } else {
@@ -89,6 +95,20 @@ impl Overlay {
         }
         if scratch.is_empty() {
             self.window = None;
+        }
+    }
+
+    /// Empties the scratch keyspace if the ops of `submissions`, which were not run on it, change much of a value that it
+    /// shares. § They would have to copy that, and apply cannot wait for the proposer to let go.
+    #[inline]
+    pub fn release_for(&mut self, submissions: &[Submission], state: &GroupState) {
+        let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) else { return };
+        let ops = submissions.iter().flat_map(|submission| Outline::all(submission.chunk.op_bytes()));
+        if scratch.keyspace().bytes() > COPIED_BYTES_MAX
+            && Copies::of(ops, scratch.keyspace(), state.stamp(), Precision::Quick).bytes() > COPIED_BYTES_MAX
+        {
+            scratch.clear(&state.keyspace);
+            (self.window, self.first_seq) = (None, self.last_seq + 1);
         }
     }
 

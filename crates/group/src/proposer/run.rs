@@ -85,8 +85,13 @@ impl Proposer {
                         Box::pin(round.while_leading(self.state.await_wide_entry())).await?;
                     }
                     self.following.propose_fenced(&mut round, &mut submissions).await?;
+                    if submissions.iter().any(|submission| submission.chunk.is_whole) {
+                        Box::pin(self.evaluator.propose_whole(&mut round, &mut self.admission, &mut submissions))
+                            .await?;
+                    }
                     self.evaluator.propose_requests(&mut round, &mut self.admission, &mut submissions).await?;
                     let load = self.admission.admit(&mut round, &mut submissions).await?;
+                    self.evaluator.release_for(&submissions);
                     round.propose(std::mem::take(&mut submissions), Some(load)).await;
                     Some(())
                 }

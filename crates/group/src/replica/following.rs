@@ -80,7 +80,7 @@ impl Group {
         let entry =
             EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
         let (forecast, room) = (Forecast::new(entry.level, []), self.memory.room(self.id()));
-        Fitting::new(forecast, room).fits_whole(ops, self.keyspace(), entry)
+        Fitting::new(forecast, room).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
 
     /// The size of a standby's batch whose quick bound fits the credit.
@@ -106,7 +106,9 @@ impl Group {
             Some(_) => {
                 let taken = std::mem::take(ops);
                 let (fits, taken) =
-                    blocking(move || (fitting.fits_whole(&taken, &state.keyspace, entry), taken)).await.ok()?;
+                    blocking(move || (fitting.fits_whole(&taken, &state.keyspace, entry, &state.room.ledger), taken))
+                        .await
+                        .ok()?;
                 *ops = taken;
                 fits
             }

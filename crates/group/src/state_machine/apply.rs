@@ -20,6 +20,7 @@ use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::meter::Span;
 use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 
@@ -175,6 +176,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             let commit_time = entry.proposed.elapsed();
             state.metrics.commit_seconds.record(commit_time);
             kvorum_runtime::metrics::COMMIT_TIMES.record(commit_time);
+            let span = Span::begin();
             for submission in entry.submissions {
                 // End the isolation before the attempts of blocked clients, which come after all transactions and may
                 // be reads.
@@ -183,6 +185,11 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             }
             // § The leader goes by its chunks and the followers by the header. Both must apply the same ops.
             assert_eq!(entry_run.next_op - first_op, header.count, "the chunks of entry {log_id} differ from its ops");
+            if let Some(excess_bytes @ 1..) =
+                span.net_bytes().checked_sub(entry.bytes_max.saturating_add(entry_run.reply_bytes))
+            {
+                state.note_excess(first_row.map_or("", |row| row.name), excess_bytes);
+            }
         }
         None => {
             let mut markers = batch::markers_of(batch).map_err(|error| corrupt(log_id, &error))?;
@@ -220,6 +227,8 @@ struct EntryRun<'a> {
     /// This process proposed the entry.
     is_own: bool,
     entry_bytes: usize,
+    /// The memory of the replies so far, which no bound includes.
+    reply_bytes: u64,
     /// The ops that are not applied yet.
     ops: Bytes,
     /// Number of ops of the entry applied so far.
@@ -240,6 +249,7 @@ impl<'a> EntryRun<'a> {
             is_own: false,
             replayed: None,
             entry_bytes: ops.len(),
+            reply_bytes: 0,
             ops,
             next_op: 0,
             warm_at: 0,
@@ -255,7 +265,7 @@ impl<'a> EntryRun<'a> {
         } = submission;
         // § The writes are committed, so a reply without room is never an error. Its connection is closed.
         let mut reply = self.state.outcomes.new_reply(protocol);
-        let answered_count = items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
+        let answered_count = items.iter().filter(|item| item.is_answered()).count();
         if answered_count > 0 {
             reply.reserve(answered_count * USUAL_REPLY_BYTES);
         }
@@ -275,6 +285,10 @@ impl<'a> EntryRun<'a> {
                     self.apply_next(&mut Reply::discard())?;
                     continue;
                 }
+                Item::Evaluated(count) => {
+                    (0..count).try_for_each(|_| self.apply_next(&mut Reply::discard()))?;
+                    continue;
+                }
                 Item::Cue(cue) => {
                     let time = Time::new(self.facts.stamp, self.facts.stamp);
                     self.report.add_cue(cue, self.next_op, &self.state.keyspace, time);
@@ -292,6 +306,8 @@ impl<'a> EntryRun<'a> {
             ends.push(reply.len() as u32);
         }
         self.report.send();
+        // A forwarded call's replies are kept a second time.
+        self.reply_bytes += 2 * (reply.buffer_mut().capacity() + size_of_val(&ends[..])) as u64;
         let (waiters, wait) = (&self.state.waiters, self.wait.take());
         match (waiter, wait) {
             (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
@@ -446,24 +462,33 @@ impl<'a> EntryRun<'a> {
         if target.row.has(Flag::Blocking) {
             (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
         } else if target.may_lock_for_long(&args.args()) {
-            // It can take much memory. A lack of that is the read's error, and does not close the connection.
-            let (start, usual) = (reply.len(), reply.meter().filter(|_| !reply.is_discarded())?);
-            reply.set_meter(self.state.outcomes.refusable_room());
-            let read = target.read(&args.args(), keyspace, database, time, reply);
-            let has_room = reply.end_meter(start);
-            if !has_room {
-                WireError::NoMemoryLeft.reply(reply);
-            }
-            reply.set_meter(usual);
-            outcome = read.filter(|_| has_room)?;
+            outcome = self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))??;
         } else {
             outcome = target.read(&args.args(), keyspace, database, time, reply)?;
         }
         match outcome {
             ReadOutcome::Done => None,
             ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
+            // § The job's clones would make the entry's later ops copy, and there is no room for that.
+            ReadOutcome::Compute(job) if self.state.room.copies.lacks_room() => {
+                self.refusably(reply, |reply| job.run(reply));
+                None
+            }
             ReadOutcome::Compute(job) => Some(job),
         }
+    }
+
+    /// Runs a read that can take much memory. A lack of that is the read's error, and does not close the connection.
+    fn refusably<T>(&self, reply: &mut Reply, read: impl FnOnce(&mut Reply) -> T) -> Option<T> {
+        let (start, usual) = (reply.len(), reply.meter().filter(|_| !reply.is_discarded())?);
+        reply.set_meter(self.state.outcomes.refusable_room());
+        let result = read(reply);
+        let has_room = reply.end_meter(start);
+        if !has_room {
+            WireError::NoMemoryLeft.reply(reply);
+        }
+        reply.set_meter(usual);
+        has_room.then_some(result)
     }
 }
 

@@ -47,10 +47,12 @@ impl GroupState {
     }
 
     /// Applies `batch` as the ops of an entry from `place` on, and answers its chunks. Returns false, and does nothing,
-    /// if that would take long or need a cold string, or if the apply turn is taken.
+    /// if that would take long, need a cold string or copy too much, or if the apply turn is taken.
     pub(crate) fn apply_directly(&self, place: EntryPlace, batch: &Batch) -> bool {
         let Ok(_turn) = self.apply_turn.try_acquire() else { return false };
-        if extra_ops_of_batch(self, batch) > APPLIED_AT_ONCE
+        let extra_ops = extra_ops_of_batch(self, batch);
+        if extra_ops > APPLIED_AT_ONCE
+            || (self.may_lack_room_to_copy(extra_ops) && !self.has_room_to_copy(batch))
             || (self.keyspace.has_stubs() && !needed_stubs(&self.keyspace, batch).is_empty())
         {
             return false;

@@ -143,10 +143,14 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             if state.keyspace.has_stubs() {
                 Box::pin(state.fetch_for(&entry, extra_ops)).await?;
             }
+            let _copy_room = match state.may_lack_room_to_copy(extra_ops) {
+                true => Some(Box::pin(state.await_room_to_copy(&entry)).await?),
+                false => None,
+            };
             // The keys may have been dropped during the waits above.
             applied += if self.state.refilled.takes(entry.log_id) {
                 0
-            } else if extra_ops > APPLIED_AT_ONCE {
+            } else if extra_ops > APPLIED_AT_ONCE || state.room.copies.lacks_room() {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
                 Box::pin(apply_elsewhere(&self.state, entry)).await?
             } else {

@@ -3,9 +3,9 @@
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
 //! `snapshot` saves and loads all of this state; `live_snapshot` and `refill` do so without files.
-//! `direct` applies a lone
-//! replica's ops before they are logged. `room` waits for the memory that `need` expects an entry to take, and
-//! `catch_up` keeps a node's replicas in step while they are behind. `stall` replaces a snapshot that cannot fit.
+//! `direct` applies a lone replica's ops before they are logged. `room` waits for the memory that `need` expects an
+//! entry to take, and `copies` for those who hold the values that it changes. `catch_up` keeps a node's replicas in
+//! step while they are behind. `stall` replaces a snapshot that cannot fit.
 //! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis, with
 //! `cursors` for several streams. `tracks` and `standby_ops` are the same for a standby.
@@ -22,6 +22,7 @@
 mod apply;
 mod catch_up;
 mod cold_keys;
+mod copies;
 mod cursors;
 mod direct;
 mod following;

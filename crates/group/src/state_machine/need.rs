@@ -1,11 +1,12 @@
 //! How much memory a committed entry needs on a replica that did not propose it. `room.rs` waits for that much.
 
-use kvorum_command::op::{self, EntryFacts, KEY_BYTES_MAX};
-use kvorum_command::{Forecast, OpCode, Outline, Peak, Precision, table};
-use kvorum_keyspace::{Bucket, Keyspace, NotOwned, Position, Scratch};
+use kvorum_command::op::{self, EntryFacts};
+use kvorum_command::{Forecast, OpCode, Outline, Peak, Precision};
+use kvorum_keyspace::{Bucket, Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
-use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::{Batch, batch};
+
+use crate::credit::{copying_bytes, load_keys, loading_bytes};
 
 /// The most memory that a byte of a quick op or of a snapshot turns into.
 const BYTES_PER_BYTE_MAX: u64 = 16;
@@ -54,16 +55,20 @@ pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, roo
         let (op, position) = (op::decode(&mut ops).ok()??, Position { index, op: number });
         let outline = Outline::of(&op);
         moved_bytes += moved(outline).kept_bytes;
-        if op.code.is_group_wide()
-            || is_restored(keyspace, outline, position)
-            || load(&mut scratch, keyspace, outline).is_err()
-        {
+        if op.code.is_group_wide() || is_restored(keyspace, outline, position) {
+            continue;
+        }
+        let loaded_bytes = loading_bytes(&scratch, keyspace, outline);
+        if room(loaded_bytes) < loaded_bytes {
+            return None;
+        } else if load_keys(&mut scratch, keyspace, outline).is_err() {
             continue;
         }
         let own = measure(outline, scratch.keyspace());
         peak_bytes = peak_bytes.max(kept_bytes + own.bytes());
         if number + 1 < header.count {
-            if room(own.bytes()) < own.bytes() {
+            let bytes = own.bytes() + copying_bytes(&scratch, outline, header.stamp);
+            if room(bytes) < bytes {
                 return None;
             }
             let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
@@ -85,27 +90,11 @@ fn is_restored(keyspace: &Keyspace, op: Outline<'_>, position: Position) -> bool
     !op.header.code.is_group_wide() && keyspace.read(op.header.key_slot, Bucket::position) >= position
 }
 
-/// Loads the keys that the op may touch.
-fn load(scratch: &mut Scratch, source: &Keyspace, op: Outline<'_>) -> Result<(), NotOwned> {
-    if op.concerns_all_keys() {
-        return scratch.load_all(source);
-    }
-    if table::row_of(op.header.code).is_some_and(|row| row.check_reach.is_some()) {
-        op.named_key_slots().chain([op.header.key_slot]).try_for_each(|slot| scratch.load_key_slot(source, slot))?;
-    }
-    let is_in_reach = |slot: KeySlot| slot == op.header.key_slot || (op.header.is_joint && source.owns(slot.slot()));
-    op.words().filter(|word| word.len() <= KEY_BYTES_MAX && is_in_reach(KeySlot::of_key(word))).try_for_each(|key| {
-        scratch.load(source, key)?;
-        let Some(series) = scratch.keyspace().stored_series(key, op.header.database) else { return Ok(()) };
-        let mut linked = series.linked_keys().filter(|other| source.owns(KeySlot::of_key(other).slot()));
-        linked.try_for_each(|other| scratch.load(source, other))
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use kvorum_command::Target;
+    use kvorum_command::{Target, table};
     use kvorum_keyspace::{HashSecret, SlotState, Value};
+    use kvorum_protocol::slot::KeySlot;
     use kvorum_protocol::{OwnedArgs, Protocol};
     use kvorum_raft::batch::{BatchHeader, BatchKind, Origin};
     use kvorum_runtime::clock::Timestamp;

@@ -9,7 +9,8 @@
 //! election. If the wait lasts, the replica hands its leadership over, and the node is unready and names a limit.
 //!
 //! § Apply never waits for memory that only apply can release. So the room ignores promised grants, a leader applies
-//! the entries that it has admitted itself at once, and deletions and evictions need no room.
+//! the entries that it has admitted itself at once, and deletions and evictions need no room. They wait only for those
+//! who hold the values that they change (`copies.rs`).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 use crate::state_machine::catch_up::{CatchUp, Course};
 use crate::state_machine::cold_keys::needed_stubs;
+use crate::state_machine::copies::CopyWait;
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
 use crate::state_machine::stall::{LoadedFile, STALL_MIN};
@@ -45,7 +47,10 @@ const STEPS_AT_ONCE: usize = 16;
 /// One replica's view of its node's memory. The default never waits.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyRoom {
-    pub(super) ledger: Arc<Ledger>,
+    pub ledger: Arc<Ledger>,
+    pub(super) copies: CopyWait,
+    /// How many of its own entries have taken more than their bounds.
+    excess_count: AtomicU64,
     pub(super) node: OnceLock<Arc<CatchUp>>,
     pub(super) sweep: OnceLock<Arc<Sweep>>,
     pub(super) course: Course,
@@ -77,6 +82,7 @@ pub(super) enum Thread {
 
 /// Room that an entry is about to fill, and that the node's other replicas must not count on.
 #[must_use]
+#[derive(Default)]
 pub(super) struct Claim<'a>(Option<(&'a AtomicU64, u64)>);
 
 /// Ends the replica's waits when it is dropped, so that a replica without room can be stopped.
@@ -147,7 +153,7 @@ impl ApplyRoom {
     }
 
     /// Claims `bytes` if that leaves `spare_bytes`.
-    fn claim(&self, bytes: u64, spare_bytes: u64) -> Option<Claim<'_>> {
+    pub(super) fn claim(&self, bytes: u64, spare_bytes: u64) -> Option<Claim<'_>> {
         if bytes == 0 || bytes > self.ledger.limit_bytes() {
             return (bytes == 0).then_some(Claim(None));
         }
@@ -243,6 +249,20 @@ impl GroupState {
             return Ok(Claim(None));
         }
         self.await_room(Arc::new(move || bytes as u64), None, thread).await
+    }
+
+    /// An entry that this leader has admitted has kept `bytes` more than its bound. It began with an op of `command`.
+    #[cold]
+    pub(super) fn note_excess(&self, command: &str, bytes: u64) {
+        // Transfers answer for the copies that they cause.
+        if self.keyspace.has_old_versions() {
+            return;
+        }
+        self.metrics.bounds_exceeded.increment(1);
+        let count = self.room.excess_count.fetch_add(1, Relaxed) + 1;
+        if count.is_power_of_two() {
+            tracing::warn!(group = %self.id, command, bytes, count, "an entry took more memory than its bound allows");
+        }
     }
 
     pub(super) fn note_loaded(&self) {

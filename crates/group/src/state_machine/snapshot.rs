@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use kvorum_keyspace::{Bucket, ReadAhead, SlotState};
+use kvorum_keyspace::{Bucket, ReadAhead, SlotState, SnapshotCapture};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::log::{Disk, GroupLog, entries_of};
 use kvorum_raft::snapshot::{
@@ -422,7 +422,10 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
         // at any later time, since its log is kept until then.
         let mut found_no_space = false;
         while let Err(error) = self.write(&path, found_no_space).await {
-            if !is_full(&error) {
+            if error.kind() == io::ErrorKind::Interrupted {
+                self.files.disk().remove(&path)?;
+                continue;
+            } else if !is_full(&error) {
                 return Err(error);
             }
             found_no_space = true;
@@ -458,7 +461,21 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
     }
 }
 
-/// Writes and fsyncs the file; stops half-way when it is not wanted any more.
+/// § A capture that begins while apply lacks the room to copy a value would take that value.
+async fn begin_capture(state: &GroupState) -> SnapshotCapture<'_> {
+    loop {
+        let capture = state.keyspace.begin_snapshot();
+        if !state.room.copies.lacks_room() {
+            return capture;
+        }
+        drop(capture);
+        rest(REST_AT_ONCE);
+        pause().await;
+    }
+}
+
+/// Writes and fsyncs the file; stops half-way when it is not wanted any more. `Interrupted` if apply needs the values
+/// that it holds; see `copies.rs`.
 async fn write(
     disk: &dyn Disk,
     head: &Head,
@@ -471,7 +488,7 @@ async fn write(
     writer.block(&head.encode()?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
     let mut saved = Grant::new(&state.room.ledger, Part::Transfers);
-    let (mut capture, mut ahead) = (state.keyspace.begin_snapshot(), ReadAhead::default());
+    let (mut capture, mut ahead) = (begin_capture(state).await, ReadAhead::default());
     while let Some(export) = ahead.next_of(&mut capture) {
         let mut export = export.at_level(state.level.load(Ordering::Relaxed));
         if !wanted() {
@@ -489,6 +506,9 @@ async fn write(
             began = Instant::now();
         }
         while export.encode_into(&mut piece) {
+            if state.room.copies.is_overdue() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             writer.block(&piece)?;
             piece.clear();
         }

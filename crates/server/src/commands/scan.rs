@@ -22,8 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_command::{FilterError, WireError, integer_argument};
 use kvorum_group::Group;
-use kvorum_keyspace::Keyspace;
-use kvorum_protocol::slot::SlotSet;
+use kvorum_keyspace::{MergedKeys, ScanCursor};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Timestamp;
 
@@ -32,7 +31,7 @@ use crate::commands::across::{self, ScanScope};
 use crate::commands::cluster::parse_key_slot;
 use crate::commands::context::CommandContext;
 use crate::commands::led::read_all;
-use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_part, read_slice};
+use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_slice, slice_of};
 use crate::state::{LedGroup, ScanMarks};
 
 /// The most keys that one SCAN visits. COUNT is only a hint, and one call must not take unbounded time and memory.
@@ -109,11 +108,22 @@ async fn scan_cluster(
 }
 
 /// SCAN inside a transaction or script, on the one group's keys as of the stamp.
-pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
+pub fn scan_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let scanned = parse(args).and_then(|ScanOptions { cursor, count, filter }| {
-        let (tag, filter) = (keyspace.cursor_tag(), KeyFilter { database, ..filter });
-        let Slice { keys, next } = read_part(keyspace, stamp, &SlotSet::ALL, position_of(cursor, tag), count, filter);
-        Ok((matching_now(keys, filter.pattern)?, cursor_of(0, next, tag)))
+        let (tag, filter) = (all.cursor_tag(), KeyFilter { database, ..filter });
+        let (mut found, mut position) = (Vec::new(), position_of(cursor, tag));
+        for left in (1..=count).rev().step_by(SLICE_KEYS) {
+            let Slice { keys, next } =
+                slice_of(stamp, filter, |visit| all.scan(database, ScanCursor(position), left.min(SLICE_KEYS), visit));
+            let keys = matching_now(keys, filter.pattern)?;
+            let has_room = reply.admit_scratch(keys.iter().map(|key| 2 * size_of::<Bytes>() + key.len()).sum());
+            found.extend(keys);
+            position = next;
+            if position == 0 || !has_room {
+                break;
+            }
+        }
+        Ok((found, cursor_of(0, position, tag)))
     });
     match scanned {
         Ok((keys, next)) => reply_keys(keys, next, REPLY_BYTES_MAX, reply),
@@ -122,11 +132,12 @@ pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &A
 }
 
 /// KEYS inside a transaction or script.
-pub fn keys_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
+pub fn keys_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let (filter, start) = (KeyFilter { database, ..KeyFilter::default() }, reply.len());
     let (mut count, mut position) = (0, 0);
     loop {
-        let Slice { keys, next } = read_part(keyspace, stamp, &SlotSet::ALL, position, SLICE_KEYS, filter);
+        let Slice { keys, next } =
+            slice_of(stamp, filter, |visit| all.scan(database, ScanCursor(position), SLICE_KEYS, visit));
         let keys = matching_now(keys, args.get(1)).inspect(|keys| count += keys.len());
         if let Err(error) = keys.and_then(|keys| append_keys(keys, reply, start + REPLY_BYTES_MAX)) {
             reply.take_back(start);

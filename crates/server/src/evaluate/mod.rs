@@ -7,6 +7,7 @@
 //! | `forwarding`, `forwarded` | sending requests to another node, and their encoding |
 //! | `note` | what the log keeps of forwarded answers |
 //! | `run`, `script` | running one request and its commands; the host of a Lua script |
+//! | `shortage` | what becomes of a request that finds too little memory |
 //! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
 //! | `waiters_turn` | where a series ends for the sake of blocked clients |
 //! | `tally` | the counts of the commands that have run |
@@ -22,6 +23,7 @@ mod proposal;
 mod request;
 mod run;
 mod script;
+mod shortage;
 mod tally;
 mod waiters_turn;
 mod whole_keyspace;

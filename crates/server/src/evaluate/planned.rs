@@ -7,17 +7,22 @@
 //!
 //! The same goes for such writes beside the transactions. If any request of a series needs an evaluation, all are
 //! evaluated, so that they share one entry.
+//!
+//! The proposer plans small transactions itself. One that is large, or whose evaluation has found no memory, is
+//! planned here and proposed *whole* (`group/proposer/admission/whole.rs`). § So a full store can always be cleaned by
+//! such transactions, and by plain deletions among scripts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_command::{Flag, Row};
 use kvorum_group::{Chunk, ChunkOutcome, Group};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Protocol, Replies, Reply};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::client::{Queued, Session};
+use crate::client::{Queued, Session, offload_if_long};
 use crate::evaluate::note::Note;
 use crate::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
 use crate::evaluate::tally::Tally;
@@ -27,6 +32,8 @@ use crate::state::Shared;
 
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
+/// Counting one command's reply takes about as long as going through this many bytes.
+const ANSWER_WORK_BYTES: usize = 32;
 
 /// How many of the first requests are proposed without an evaluation.
 pub fn planned_count(series: &Series, group: &Group) -> usize {
@@ -37,7 +44,7 @@ pub fn planned_count(series: &Series, group: &Group) -> usize {
         fits
     };
     // Only an evaluation ends a mixed series where blocked clients have to be served.
-    let is_planned = series.all().all(needs_no_evaluation) && WaitersTurn::of(series, group).is_none();
+    let is_planned = series.all().all(is_planned_first) && WaitersTurn::of(series, group).is_none();
     if is_planned { series.all().take_while(fits).count() } else { 0 }
 }
 
@@ -50,8 +57,7 @@ pub async fn propose_planned(
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    // Tracking and MONITOR follow a transaction's commands as they are evaluated.
-    if session.cueing(shared).is_some() || shared.monitors.is_in_use() {
+    if is_observed(shared, session) {
         return Attempt::NotDone;
     }
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
@@ -65,7 +71,52 @@ pub async fn propose_planned(
     };
     let chunk =
         group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, series.clone(), plan_all);
-    let Ok(mut chunk) = chunk else { return Attempt::NotDone };
+    let Ok(chunk) = chunk else { return Attempt::NotDone };
+    submit(group, chunk, (series, count), move || took.try_recv().unwrap_or_default(), logged, session).await
+}
+
+/// Like [`propose_planned`], for the series' first request, whatever its size.
+pub async fn propose_whole(
+    group: &Arc<Group>,
+    series: &Arc<Series>,
+    logged: &mut Option<u64>,
+    shared: &Arc<Shared>,
+    session: &Session,
+) -> Attempt<Vec<Answer>> {
+    if is_observed(shared, session) {
+        return Attempt::NotDone;
+    }
+    let (first, planning, planner) = (series.requests[0].clone(), group.clone(), shared.clone());
+    let (chunk, bytes) = (group.new_chunk(session.protocol).in_database(session.database), first.0.bytes);
+    let plan_first = move || {
+        let (began, now) = (Boottime::now(), planning.time().clock);
+        let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
+        Some((chunk, Boottime::now().saturating_since(began)))
+    };
+    let Some((chunk, took)) = offload_if_long(bytes, plan_first).await.flatten() else { return Attempt::NotDone };
+    submit(group, chunk, (series, 1), move || took, logged, session).await
+}
+
+/// Whether the request is too large for [`planned_count`], and needs no evaluation either.
+pub fn is_large_plan(request: &Request) -> bool {
+    request.bytes > BYTES_MAX && needs_no_evaluation(request)
+}
+
+/// Whether [`propose_whole`] may be used. A plain command that frees memory always could, outside its series.
+pub fn can_be_planned(request: &Request) -> bool {
+    let frees = || request.row.run.plan().is_some() && !request.row.has(Flag::DenyOom);
+    (request.is_plain() && frees()) || needs_no_evaluation(request)
+}
+
+/// The chunk holds the first `count` requests of the series. `took` tells how long it took to plan them.
+async fn submit(
+    group: &Group,
+    mut chunk: Chunk,
+    (series, count): (&Arc<Series>, usize),
+    took: impl FnOnce() -> Duration,
+    logged: &mut Option<u64>,
+    session: &Session,
+) -> Attempt<Vec<Answer>> {
     chunk.follows = session.answered_by(group.id());
     chunk.trace = session.sampler.trace_chunk();
     chunk.mark(session.ticket, || Note::of_planned(count));
@@ -73,12 +124,28 @@ pub async fn propose_planned(
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
             *logged = Some(entry);
             // As for the writes of a pipeline, the time of planning is shared out evenly.
-            let each = took.try_recv().unwrap_or_default() / count as u32;
-            Attempt::Done(answers(&series.requests[..count], &replies, &ends, session.protocol, each))
+            let (series, protocol, each) = (series.clone(), session.protocol, took() / count as u32);
+            let bytes = ends.len() * ANSWER_WORK_BYTES;
+            let answer = move || answers(&series.requests[..count], &replies, &ends, protocol, each);
+            offload_if_long(bytes, answer).await.map_or(Attempt::Unknown, Attempt::Done)
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => Attempt::NotDone,
         ChunkOutcome::Unknown => Attempt::Unknown,
     }
+}
+
+/// Tracking and MONITOR follow a transaction's commands as they are evaluated.
+fn is_observed(shared: &Shared, session: &Session) -> bool {
+    session.cueing(shared).is_some() || shared.monitors.is_in_use()
+}
+
+/// Writes that walk a collection are first left to an evaluation, which times them for SLOWLOG.
+fn is_planned_first(request: &Request) -> bool {
+    needs_no_evaluation(request) && !request.rows().iter().any(|row| walks_collection(row))
+}
+
+fn walks_collection(row: &Row) -> bool {
+    matches!(row.name, "zremrangebyscore" | "zremrangebyrank" | "zremrangebylex" | "lrem" | "xtrim")
 }
 
 fn needs_no_evaluation(request: &Request) -> bool {
@@ -87,16 +154,15 @@ fn needs_no_evaluation(request: &Request) -> bool {
 }
 
 /// § Such a write adds about its own size to the data and has a short reply, so nothing can be found at apply for which
-/// the whole transaction would have to be refused. Writes that walk a collection, such as LREM, are left to an
-/// evaluation, which times them for SLOWLOG.
+/// the whole transaction would have to be refused.
 fn is_plain_write(Queued { row, args }: &Queued) -> bool {
     match row.name {
         "set" => !args.args().iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get")),
         "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
         "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
         "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "sadd" | "srem" => true,
-        "zadd" | "zincrby" | "zrem" | "xadd" | "xack" | "xdel" => true,
-        _ => false,
+        "zadd" | "zincrby" | "zrem" | "xadd" | "xack" | "xdel" | "ltrim" => true,
+        _ => walks_collection(row),
     }
 }
 

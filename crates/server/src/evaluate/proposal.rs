@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::Session;
-use crate::evaluate::planned::{planned_count, propose_planned};
+use crate::evaluate::planned::{is_large_plan, planned_count, propose_planned, propose_whole};
 use crate::evaluate::request::{Answer, Caller, Piece, Request, Series};
 use crate::evaluate::run::answer_all;
 use crate::leader::Attempt;
@@ -27,7 +27,9 @@ pub struct Proposed {
 /// One evaluation. A request that has overrun its time or its memory is submitted again at once.
 struct Try {
     may_be_brief: bool,
+    may_plan: bool,
     has_overrun: bool,
+    needs_plan: bool,
 }
 
 impl Proposed {
@@ -50,13 +52,19 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
     };
     // A monitor would see the commands of a request that overruns twice.
     let mut may_be_brief = !shared.monitors.is_in_use() && !series.all().any(Request::is_barrier);
+    let (mut may_plan, mut needs_plan) = (true, is_large_plan(&series.requests[0].0));
     while matches!(attempt, Attempt::NotDone) {
-        let mut try_once = Try { may_be_brief, has_overrun: false };
+        if std::mem::take(&mut needs_plan) {
+            attempt = Box::pin(propose_whole(group, series, &mut entry, shared, session)).await;
+            may_plan = false;
+            continue;
+        }
+        let mut try_once = Try { may_be_brief, may_plan, has_overrun: false, needs_plan: false };
         attempt = evaluate(group, series, &mut try_once, &mut entry, shared, session).await;
-        may_be_brief &= !try_once.has_overrun;
+        (may_be_brief, needs_plan) = (may_be_brief && !try_once.has_overrun, try_once.needs_plan);
         // An evaluation whose reply had no room was discarded too.
         if matches!(attempt, Attempt::NotDone)
-            && !(session.client.account.reserve_deferred().await || try_once.has_overrun)
+            && !(session.client.account.reserve_deferred().await || try_once.has_overrun || needs_plan)
         {
             break;
         }
@@ -73,12 +81,16 @@ async fn evaluate(
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    let (caller, evaluated) = (caller(shared, session), series.clone());
+    let (caller, evaluated) = (Caller { may_plan: try_once.may_plan, ..caller(shared, session) }, series.clone());
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let ((sender, mut answers), weak_group) = (oneshot::channel(), Arc::downgrade(group));
     let chunk = group.new_chunk(caller.protocol).evaluated_by(series.bytes(), move |evaluation| {
         let Some(group) = weak_group.upgrade() else { return };
-        let _ = sender.send((answer_all(&evaluated, &caller, &group, evaluation), evaluation.has_overrun()));
+        let _ = sender.send((
+            answer_all(&evaluated, &caller, &group, evaluation),
+            evaluation.has_overrun(),
+            evaluation.needs_plan(),
+        ));
     });
     let mut chunk = match chunk {
         Ok(chunk) => chunk,
@@ -102,8 +114,8 @@ async fn evaluate(
         }
         ChunkOutcome::Unknown => return Attempt::Unknown,
     }
-    let (answers, has_overrun) = answers.try_recv().unwrap_or_default();
-    try_once.has_overrun = has_overrun;
+    let (answers, has_overrun, needs_plan) = answers.try_recv().unwrap_or_default();
+    (try_once.has_overrun, try_once.needs_plan) = (has_overrun, needs_plan);
     if answers.is_empty() { Attempt::NotDone } else { Attempt::Done(answers) }
 }
 
@@ -127,6 +139,7 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
         marking: session.marking(shared),
         cueing: session.cueing(shared),
         call: session.ticket.map(|ticket| ticket.id),
+        may_plan: false,
     }
 }
 

@@ -61,6 +61,8 @@ pub struct Caller {
     pub cueing: Option<Cueing>,
     /// Set if the requests were forwarded with a ticket.
     pub call: Option<CallId>,
+    /// A request that needs no evaluation, and finds no memory for one, may end in order to be planned.
+    pub may_plan: bool,
 }
 
 /// § An answer from an evaluation is true, and may be acted on, only once its entry has been committed.
@@ -159,7 +161,7 @@ impl Request {
     }
 
     /// The rows of its commands, each once.
-    fn rows(&self) -> &[&'static Row] {
+    pub fn rows(&self) -> &[&'static Row] {
         match &self.work {
             Work::Transaction { commands, .. } => commands.rows(),
             Work::Script(call) | Work::Command(call) => std::slice::from_ref(&call.row),

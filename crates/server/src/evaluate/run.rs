@@ -10,10 +10,12 @@ use kvorum_keyspace::NotOwned;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::Reservation;
 use kvorum_script::{Origin, Stop};
 
 use crate::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::evaluate::note::Note;
+use crate::evaluate::planned::can_be_planned;
 use crate::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
 use crate::evaluate::tally::Tally;
 use crate::evaluate::waiters_turn::WaitersTurn;
@@ -41,6 +43,8 @@ pub struct Running<'a, 'e> {
     pub pieces: Vec<Piece>,
     pub messages: Vec<Message>,
     pub tally: Tally,
+    /// The memory of a request without a place. The others use that of their evaluation.
+    pub own_reservation: Option<Reservation>,
 }
 
 /// Where a request with keys runs.
@@ -88,6 +92,7 @@ pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &
             break;
         }
         let (first_op, may_publish) = (evaluation.op_count(), index < series.publishing_count);
+        evaluation.begin_request(caller.may_plan && can_be_planned(request));
         let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
         let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
         answer.hand_over_messages(&mut places, caller, evaluation);
@@ -134,6 +139,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         pieces: Vec::new(),
         messages: Vec::new(),
         tally: Tally::default(),
+        own_reservation: None,
     };
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
@@ -244,22 +250,6 @@ impl Running<'_, '_> {
         if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
     }
 
-    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for a request that writes.
-    fn lack_of(&mut self, bytes: usize) -> Interruption {
-        let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
-        let waits = writing.is_some_and(|place| place.evaluation.awaits_more_than(bytes as u64));
-        if waits { Interruption::Reroute } else { self.lack_of_memory() }
-    }
-
-    /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
-    pub fn lack_of_memory(&self) -> Interruption {
-        if self.caller.client.account.defer() {
-            Interruption::Reroute
-        } else {
-            Interruption::Refused(WireError::NoMemoryLeft)
-        }
-    }
-
     pub fn is_brief(&self) -> bool {
         self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
     }
@@ -336,6 +326,7 @@ impl Running<'_, '_> {
 
     /// Runs a command with keys that has passed its checks.
     pub fn keyed(&mut self, target: Target, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let reply_room = self.reply_room();
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(target.key_slot))?;
         let bytes = if target.code().is_some() { Queued::bytes_of(args) } else { 0 };
         if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
@@ -352,14 +343,13 @@ impl Running<'_, '_> {
             return Err(Interruption::Refused(WireError::OutOfMemory));
         }
         let first_op = evaluation.op_count();
-        reply.set_meter(self.caller.shared.clients.budget.room.replies.clone());
+        reply.set_meter(reply_room);
         let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
         if !reply.end_meter(0) {
             return Err(self.lack_of_memory());
+        } else if ran.is_err() {
+            return Err(self.interruption());
         }
-        ran.map_err(|error| {
-            if evaluation.take_refusal() { Interruption::Refused(WireError::NoMemoryLeft) } else { error.into() }
-        })?;
         if let Some(cueing) = self.cueing {
             cueing.cues(target.row, args, self.database).for_each(|cue| evaluation.add_cue(first_op, cue));
         }

@@ -10,7 +10,8 @@ use kvorum_group::Group;
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_script::{Flags, Host, Limits, Origin, Permission, Program, Scripts, Stop};
+use kvorum_runtime::ledger::Reservation;
+use kvorum_script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use smallvec::SmallVec;
 
 use crate::client::{KeyMix, Session};
@@ -35,6 +36,8 @@ struct ScriptHost<'r, 'a, 'e> {
     is_read_only: bool,
     /// Commands are not refused for lack of memory. As in Redis, that holds from the script's first write on.
     ignores_oom: bool,
+    /// The heap's limit follows the request's reservation.
+    is_metered: bool,
     /// What the script's writes and messages may take, beside the memory of Lua itself.
     bytes_max: u64,
     growth_before: u64,
@@ -72,8 +75,11 @@ impl Running<'_, '_> {
                 tunables.script_memory_limit.min(if is_brief { BRIEF_BYTES_MAX } else { usize::MAX }),
             )
         };
-        let grant = (!is_brief).then(|| shared.scripts.grant_heap(configured_bytes));
-        let memory_bytes = grant.as_ref().map_or(configured_bytes, |grant| grant.bytes() as usize);
+        // Without the meter nothing sees the heap grow, so the script keeps the limit that it starts with.
+        let (share, is_metered) = (self.heap_share(), !is_brief && Reservation::is_metered());
+        let room_bytes = (!is_brief).then(|| self.reservation().keep_ahead(share, configured_bytes as u64) as usize);
+        let memory_bytes =
+            room_bytes.filter(|_| !is_metered).map_or(configured_bytes, |bytes| bytes.min(configured_bytes));
         let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
         let (keys, arguments) = words.split_at(kvorum_command::keys_of(row, args).count());
         let mut host = ScriptHost {
@@ -83,6 +89,7 @@ impl Running<'_, '_> {
             time_limit: Duration::from_millis(time_limit_ms),
             is_read_only: flags.no_writes || row.has(Flag::Readonly),
             ignores_oom: flags.is_declared,
+            is_metered,
             bytes_max: configured_bytes as u64,
             message_bytes_max: memory_bytes as u64,
             growth_before: self.growth_bytes(),
@@ -104,12 +111,16 @@ impl Running<'_, '_> {
         let interruption = host.interruption.take();
         drop(host);
         self.database = database;
+        if !is_brief {
+            self.reservation().end_ahead();
+        }
         if result == Err(Stop::MemoryLimit) {
             self.begin_long_work()?;
-            if memory_bytes < configured_bytes && interruption.is_none() {
-                let free_bytes = Scripts::free_bytes_for_heap(memory_bytes);
-                let waits = self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(free_bytes));
-                return Err(if waits { Interruption::Reroute } else { self.lack_of_memory() });
+            let reservation = self.reservation();
+            if interruption.is_none()
+                && (reservation.is_short() || reservation.needed_bytes() < configured_bytes as u64)
+            {
+                return Err(self.lack_of_heap());
             }
         }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
@@ -201,6 +212,10 @@ impl Host for ScriptHost<'_, '_, '_> {
             return Err(Stop::MemoryLimit);
         }
         if self.message_bytes > self.message_bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
+    }
+
+    fn room(&mut self, bytes: usize) -> Option<usize> {
+        self.is_metered.then(|| self.running.reservation().reserve(bytes as u64).unwrap_or(0) as usize)
     }
 
     fn permission(&mut self, args: &Args<'_>) -> Permission {

@@ -26,27 +26,28 @@ impl Running<'_, '_> {
     }
 
     pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        let any_key_slot = KeySlot::new(0).expect("0 is a key slot");
+        let (any_key_slot, reply_room) = (KeySlot::new(0).expect("0 is a key slot"), self.reply_room());
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(any_key_slot))?;
         let (database, stamp) = (self.database, evaluation.stamp());
-        if command == NodeCommand::Keys {
-            let keyspace = evaluation.whole()?;
-            reply.set_meter(self.caller.shared.clients.budget.room.replies.clone());
-            keys_at(keyspace, (database, stamp), args, reply);
+        if !matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) {
+            let Ok(all) = evaluation.merged_keys() else { return Err(self.interruption()) };
+            reply.set_meter(reply_room);
+            if command == NodeCommand::Keys {
+                keys_at(all, (database, stamp), args, reply);
+            } else if command == NodeCommand::Scan {
+                scan_at(all, (database, stamp), args, reply);
+            } else if command == NodeCommand::Dbsize {
+                reply.integer(all.count(database).cast_signed());
+            } else if let Some(key) = all.random(database, random::draw_u64(), Time::new(stamp, stamp)) {
+                reply.bulk(&key);
+            } else {
+                reply.null();
+            }
             if !reply.end_meter(0) {
                 return Err(self.lack_of_memory());
             }
-        } else if command == NodeCommand::Scan {
-            scan_at(evaluation.whole()?, (database, stamp), args, reply);
-        } else if command == NodeCommand::Dbsize {
-            reply.integer(evaluation.whole()?.key_counts(database).keys.cast_signed());
-        } else if command == NodeCommand::Randomkey {
-            match evaluation.whole()?.random_key_of(database, random::draw_u64(), Time::new(stamp, stamp)) {
-                Some(key) => reply.bulk(&key),
-                None => reply.null(),
-            }
         } else if is_flush_mode(&args.behind(1)) {
-            evaluation.flush((command == NodeCommand::Flushdb).then_some(database))?;
+            evaluation.flush((command == NodeCommand::Flushdb).then_some(database)).map_err(|_| self.interruption())?;
             reply.ok();
         } else {
             WireError::Syntax.reply(reply);

@@ -29,4 +29,4 @@ pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
 pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};
-pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_part, read_slice};
+pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_slice, slice_of};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_command::{GLOB_STEPS_MAX, WireError, glob_matches};
 use kvorum_group::Group;
-use kvorum_keyspace::{Keyspace, ScanCursor};
+use kvorum_keyspace::{Entry, Keyspace, ScanCursor};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -117,7 +117,7 @@ pub fn matching_now(keys: Vec<Bytes>, pattern: Option<&[u8]>) -> Result<Vec<Byte
 /// Visits about `count` keys of `slots`. The filter's pattern is left to the caller.
 ///
 /// § A key is left out as expired only if the log's `stamp` has passed its time. The clock alone does not decide that.
-pub fn read_part(
+fn read_part(
     keyspace: &Keyspace,
     stamp: Timestamp,
     slots: &SlotSet,
@@ -125,9 +125,20 @@ pub fn read_part(
     count: usize,
     filter: KeyFilter<'_>,
 ) -> Slice {
-    let mut keys = Vec::new();
     let is_wanted = |key_slot: KeySlot| slots.contains(key_slot.slot());
-    let next = keyspace.scan_database(filter.database, ScanCursor(position), is_wanted, count, &mut |_, entry| {
+    slice_of(stamp, filter, |visit| {
+        keyspace.scan_database(filter.database, ScanCursor(position), is_wanted, count, visit)
+    })
+}
+
+/// Like `read_part`, for the keys that `scan` visits.
+pub fn slice_of(
+    stamp: Timestamp,
+    filter: KeyFilter<'_>,
+    scan: impl FnOnce(&mut dyn FnMut(&[u8], Entry<'_>)) -> ScanCursor,
+) -> Slice {
+    let mut keys = Vec::new();
+    let next = scan(&mut |_, entry| {
         let dead = entry.expire_at().is_some_and(|at| at <= stamp);
         let has_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.value_type().text().as_bytes());
         if !dead && filter.type_name.is_none_or(has_type) {

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_command::{NeededStubs, OpCode, Outline, ReadOutcome, Target, WireError, op};
-use kvorum_keyspace::{Keyspace, Lookup, Marking, NotOwned, Time};
+use kvorum_command::{OpCode, ReadOutcome, Target, WireError, grows, op};
+use kvorum_keyspace::{Bucket, Lookup, Marking, NotOwned, Time};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_protocol::{Args, Protocol, Reply, ReplyMeter};
+use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, ReplyMeter};
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::planted::{self, Bug};
 
 use crate::proposal::evaluation::Evaluation;
 
-/// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
-const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
+/// What a list of words takes for each, beside its bytes.
+const WORD_BYTES: usize = 48;
 
 /// An evaluation holds up its group's writes, so its replies are only limited, and never wait for room.
 #[derive(Debug)]
@@ -55,19 +56,6 @@ impl Evaluation<'_> {
         Ok(exists)
     }
 
-    /// All keys as they are now, for a command that reads the whole keyspace.
-    pub fn whole(&mut self) -> Result<&Keyspace, NotOwned> {
-        self.begin_long_work()?;
-        self.scratch.load_all(self.source)?;
-        self.note_read_of_copies();
-        if !self.needs_entry {
-            let mut due = Vec::new();
-            self.source.collect_due_keys(self.stamp(), 1, &mut KeySlot::of_key(b""), &mut due);
-            self.needs_entry = !due.is_empty();
-        }
-        Ok(self.scratch.keyspace())
-    }
-
     /// Runs a command with keys, and appends its reply. A blocking command does not wait.
     pub fn run(
         &mut self,
@@ -78,7 +66,9 @@ impl Evaluation<'_> {
     ) -> Result<(), NotOwned> {
         let keys = || kvorum_command::keys_of(target.row, args);
         self.check_not_blocked(|| keys().map(KeySlot::of_key))?;
-        if target.row.check_reach.is_some() {
+        if !self.is_brief && target.row.deletes_keys() {
+            return self.delete(target, args, database, reply);
+        } else if target.row.check_reach.is_some() {
             self.load_reach(target, args)?;
         } else if target.row.follows_links {
             keys().try_for_each(|key| self.load_with_links(key, database))?;
@@ -86,7 +76,7 @@ impl Evaluation<'_> {
             // No evaluated write has changed these keys, so they need no copy.
             return self.read(Keys::Applied, target, args, (database, marking), reply);
         }
-        keys().try_for_each(|key| self.scratch.load(self.source, key))?;
+        keys().try_for_each(|key| self.load(key))?;
         if let Some(code) = target.code() {
             return self.write(code, target, args, database, reply);
         }
@@ -97,23 +87,39 @@ impl Evaluation<'_> {
         Ok(())
     }
 
-    /// Runs FLUSHDB, or FLUSHALL if `database` is `None`.
-    pub fn flush(&mut self, database: Option<u8>) -> Result<(), NotOwned> {
-        self.whole()?;
-        let (position, keyspace) = (self.position(self.chunk.op_count), self.scratch.keyspace());
-        KeySlot::all().for_each(|key_slot| match database {
-            Some(database) => keyspace.flush_database(key_slot, database, position),
-            None => keyspace.flush(key_slot, position),
-        });
-        self.chunk.database = database.unwrap_or(0);
-        let code = if database.is_some() { OpCode::FLUSH } else { OpCode::FLUSH_ALL };
-        self.chunk.push_silent(code, KeySlot::new(0).expect("0 is a key slot"), |_| ());
-        Ok(())
+    fn load(&mut self, key: &[u8]) -> Result<(), NotOwned> {
+        self.reserve(0)?;
+        self.scratch.load(self.source, key)
+    }
+
+    /// Runs a long DEL on those of its keys that may exist. § The entry is applied to the data that the evaluation saw,
+    /// so the others need no place in the scratch copy or in the log. Scripts often name many such keys for each that
+    /// they delete.
+    fn delete(&mut self, target: Target, args: &Args<'_>, database: u8, reply: &mut Reply) -> Result<(), NotOwned> {
+        self.reserve((2 * args.span() + args.len() * WORD_BYTES) as u64)?;
+        let (mut words, never) = (vec![&args[0]], Time::new(Timestamp(0), Timestamp(0)));
+        for key in args.iter().skip(1) {
+            let is_stored = |bucket: &Bucket| matches!(bucket.peek(key, never), Lookup::Hit(_));
+            if self.reads_copy_of(key)
+                || self.source.read_owned(KeySlot::of_key(key), database, is_stored).ok_or(NotOwned)?
+            {
+                self.load_with_links(key, database)?;
+                words.push(key);
+            }
+        }
+        let Some(first) = words.get(1) else {
+            reply.integer(0);
+            return Ok(());
+        };
+        let target =
+            Target { key_slot: KeySlot::of_key(first), is_joint: target.is_joint && words.len() > 2, ..target };
+        let code = target.code().expect("a deletion is a write");
+        self.write(code, target, &OwnedArgs::from_words(&words).args(), database, reply)
     }
 
     /// § A command on a time series may read and change the keys that it is linked to, without naming them.
     fn load_with_links(&mut self, key: &[u8], database: u8) -> Result<(), NotOwned> {
-        self.scratch.load(self.source, key)?;
+        self.load(key)?;
         let Some(series) = self.scratch.keyspace().stored_series(key, database) else { return Ok(()) };
         for other in series.linked_keys() {
             if self.source.links_across_slots() || KeySlot::of_key(other) == KeySlot::of_key(key) {
@@ -122,16 +128,6 @@ impl Evaluation<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Loads what a command such as SORT may read beside the keys that it names.
-    #[cold]
-    fn load_reach(&mut self, target: Target, args: &Args<'_>) -> Result<(), NotOwned> {
-        self.begin_long_work()?;
-        match kvorum_command::check_reach(target.row, args) {
-            Ok(()) => self.scratch.load_key_slot(self.source, target.key_slot),
-            Err(_) => self.scratch.load_all(self.source),
-        }
     }
 
     fn write(
@@ -143,22 +139,18 @@ impl Evaluation<'_> {
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
         let (start, number, stamp) = (self.chunk.ops.len(), self.chunk.op_count, self.stamp());
+        self.reservation.is_freeing = !grows(code) && self.growth_bytes() == 0;
+        self.reserve(args.span() as u64)?;
         self.chunk.database = database;
         let planned: Result<(), WireError> =
             self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, stamp, writer));
+        // `finish` counts the ops in runs instead.
+        self.chunk.items.clear();
         if let Err(error) = planned {
             error.reply(reply);
             return Ok(());
         }
-        if self.is_brief {
-            let (bytes, keyspace) = (&self.chunk.ops[start..], self.scratch.keyspace());
-            let work_bytes =
-                op::extra_bytes_in(bytes, keyspace).saturating_add(op::expiry_bytes(bytes, keyspace, stamp));
-            if work_bytes > BRIEF_WORK_BYTES_MAX {
-                self.begin_long_work()?;
-            }
-        }
-        if let Err(error) = self.fit_write(start).and_then(|()| self.fetch_for_write(start)) {
+        if let Err(error) = self.make_room_for_write(start) {
             // The op has not run, so the scratch copy is not spoiled by it.
             self.chunk.ops.truncate(start);
             self.chunk.op_count = number;
@@ -195,7 +187,7 @@ impl Evaluation<'_> {
         is_held
     }
 
-    fn note_read_of_copies(&mut self) {
+    pub(super) fn note_read_of_copies(&mut self) {
         self.needs_entry |= (self.has_overlay || self.op_count() > 0) && !planted::is(Bug::UnloggedSeesUncommitted);
     }
 
@@ -230,36 +222,5 @@ impl Evaluation<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for them.
-    fn fetch_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
-        if self.source.does_any_replica_spill() {
-            let mut needed = NeededStubs::new(self.scratch.keyspace());
-            Outline::all(&self.chunk.ops[start..]).for_each(|op| needed.add_op(op));
-            let stubs = needed.stubs;
-            if !stubs.is_empty() {
-                self.begin_long_work()?;
-                self.scratch.keyspace().fetch_and_make_hot(stubs);
-            }
-        }
-        Ok(())
-    }
-
-    /// § Checks the memory for the op at `start` before it runs on the scratch copy. Only an evaluation on another
-    /// thread may go beyond the group's credit, since the proposer then asks for a loan. A request that has to wait for
-    /// memory overruns.
-    fn fit_write(&mut self, start: usize) -> Result<(), NotOwned> {
-        let op = Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded");
-        self.fitting.limit_kept(self.scratch.growth_bytes());
-        if self.fitting.try_add_next(op, self.scratch.keyspace()) {
-            return Ok(());
-        }
-        if !self.is_brief && self.fitting.try_add_measured(op, self.scratch.keyspace()) {
-            return Ok(());
-        }
-        self.has_overrun |= self.is_brief || self.fitting.lacked.is_some();
-        self.has_refused = !self.has_overrun;
-        Err(NotOwned)
     }
 }

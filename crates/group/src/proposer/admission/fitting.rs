@@ -266,7 +266,7 @@ impl Admission {
         };
         let mut refused_count = 1 + Outline::all(chunk.op_bytes()).skip(1).take_while(&mut is_misfit).count();
         let (mut reply, mut ends) = (Reply::new(chunk.protocol), Vec::new());
-        for item in chunk.items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))) {
+        for item in chunk.items.iter().filter(|item| item.is_answered()) {
             if matches!(item, Item::Op) && refused_count > 0 {
                 WireError::NoMemoryLeft.reply(&mut reply);
                 refused_count -= 1;

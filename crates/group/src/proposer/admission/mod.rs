@@ -2,10 +2,12 @@
 //!
 //! `admit` is the step itself. `fitting` ends the entry where the credit ends, `waiting` keeps the writes for which
 //! there is no memory yet, and `room` adds the evictions that keep the data within `maxmemory` and the capacity.
+//! `whole` admits large transactions.
 
 mod admit;
 mod fitting;
 mod room;
 mod waiting;
+mod whole;
 
 pub use admit::Admission;

@@ -78,7 +78,7 @@ impl Admission {
                 // § Log no op that adds data. Such an op is re-routed and then gets OOM, unless the deletes before it
                 // have made room.
                 self.evictor.memory.refresh();
-                for Submission { chunk, .. } in submissions.iter_mut() {
+                for Submission { chunk, .. } in submissions.iter_mut().filter(|one| !one.chunk.is_whole) {
                     let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
                     if let Some(count @ 1..) = first_growing {
                         chunk.defer_behind(count);

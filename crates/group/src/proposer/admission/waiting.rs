@@ -37,6 +37,7 @@ pub struct Waiting {
     writes: Vec<(Submission, Need)>,
     /// What the last evaluation lacked. Its request comes back as a new submission.
     of_requests: Option<Need>,
+    lacked_bytes: u64,
     looks_again: Instant,
     /// A write has waited in vain, so the next large write that does not fit is refused.
     is_overdue: bool,
@@ -63,6 +64,7 @@ impl Waiting {
             account,
             writes: Vec::new(),
             of_requests: None,
+            lacked_bytes: 0,
             looks_again,
             is_overdue: false,
             has_released: false,
@@ -107,7 +109,12 @@ impl Waiting {
 
     /// An evaluation has ended for lack of `peak`.
     pub fn note_lack(&mut self, peak: Peak) {
-        self.of_requests = Some(Self::need(peak));
+        (self.of_requests, self.lacked_bytes) = (Some(Self::need(peak)), peak.bytes());
+    }
+
+    /// What the last evaluation has lacked, for the next one that is not brief.
+    pub fn take_lacked_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.lacked_bytes)
     }
 
     /// Takes the transactions and scripts that may have lacked memory. Those that can be brief have not.
@@ -175,7 +182,9 @@ impl Waiting {
         let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
         let held_up = largest.filter(|need| need.is_large && now >= need.from + HELD_UP_MIN);
         let entry_bytes = held_up.map_or(0, |need| (wanted_bytes - need.peak.bytes()).saturating_sub(by_others_bytes));
-        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(ledger.working_bytes() / 2);
+        // § Wants up to half of the working room evict nothing. That half is added only once, by whoever wants first.
+        let unevicted_bytes = (ledger.working_bytes() / 2).saturating_sub(by_others_bytes);
+        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(unevicted_bytes);
         self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes));
         self.want.evict_for(self.own_wanted_bytes);
         if std::mem::replace(&mut self.wanted_bytes, wanted_bytes) != wanted_bytes {

@@ -152,8 +152,7 @@ fn admit(bytes: &[u8], shared: &Shared) -> Result<Vec<u8>, Failure> {
 
 /// Runs each library's code. Blocks.
 fn register(sources: &[Vec<u8>], shared: &Shared) -> Result<Vec<StoredLibrary>, Failure> {
-    let grant = shared.scripts.grant_heap(shared.parameters.tunables().script_memory_limit);
-    let limits = Limits { memory_bytes: grant.bytes() as usize };
+    let (limits, _reservation) = shared.scripts.reserve_heap(shared.parameters.tunables().script_memory_limit);
     let (mut libraries, mut bytes) = (Vec::new(), 0);
     for source in sources {
         let time_max = LOAD_TIME_MAX + LOAD_TIME_PER_BYTE * u32::try_from(source.len()).unwrap_or(u32::MAX);

@@ -360,6 +360,11 @@ impl Account {
         is_first
     }
 
+    /// Whether [`Self::defer`] has been called for the requests under way.
+    pub fn has_deferred(&self) -> bool {
+        self.has_lacked_memory.load(Relaxed)
+    }
+
     /// Counts a reply whose size was unknown until it was built. False if there is no room: the caller then discards
     /// the reply, and builds it again after [`Self::reserve_deferred`].
     pub fn try_admit(&self, bytes: usize) -> bool {

@@ -136,8 +136,8 @@ impl Room {
                 grant.evict_for(0);
                 return false;
             }
-            // Of a growing request's grant, half has arrived and counts in the charge too.
-            let wanted_bytes = bytes + grant.bytes() / 2;
+            // Half of a growing grant has arrived. Unless that is settled, it counts in the charge too.
+            let wanted_bytes = bytes + (grant.bytes() / 2).saturating_sub(grant.settled_bytes());
             // What fits the working room only has to wait for other holders.
             if (evicts || spills) && wanted_bytes > balance.working_bytes / 2 {
                 grant.evict_for(wanted_bytes);

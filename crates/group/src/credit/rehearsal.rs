@@ -1,0 +1,48 @@
+//! Running logged ops on a scratch keyspace, so that each can be sized behind the ops ahead of it.
+
+use kvorum_command::op::KEY_BYTES_MAX;
+use kvorum_command::{Copies, Outline, Precision, table};
+use kvorum_keyspace::{Keyspace, NotOwned, Scratch};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
+
+/// The clone of a record that lies in its sub-table, and its places in the scratch keyspace.
+const LOADED_KEY_BYTES_MAX: u64 = 384;
+/// A lower bound is not worth a search for the nodes that are really shared.
+const SEARCHED_BYTES_MIN: u64 = 1 << 20;
+
+/// The most that [`load_keys`] allocates.
+pub(crate) fn loading_bytes(scratch: &Scratch, source: &Keyspace, op: Outline<'_>) -> u64 {
+    let is_wide = op.concerns_all_keys() || reaches_other_keys(op);
+    let sharing_bytes = if is_wide { scratch.sharing_bytes_max(source, None, &|_| false) } else { 0 };
+    sharing_bytes + op.possible_keys().count() as u64 * LOADED_KEY_BYTES_MAX
+}
+
+/// Loads the keys that the op may touch.
+pub(crate) fn load_keys(scratch: &mut Scratch, source: &Keyspace, op: Outline<'_>) -> Result<(), NotOwned> {
+    if op.concerns_all_keys() {
+        return scratch.load_all(source);
+    }
+    if reaches_other_keys(op) {
+        op.named_key_slots().chain([op.header.key_slot]).try_for_each(|slot| scratch.load_key_slot(source, slot))?;
+    }
+    let is_in_reach = |slot: KeySlot| slot == op.header.key_slot || (op.header.is_joint && source.owns(slot.slot()));
+    op.words().filter(|word| word.len() <= KEY_BYTES_MAX && is_in_reach(KeySlot::of_key(word))).try_for_each(|key| {
+        scratch.load(source, key)?;
+        let Some(series) = scratch.keyspace().stored_series(key, op.header.database) else { return Ok(()) };
+        let mut linked = series.linked_keys().filter(|other| source.owns(KeySlot::of_key(other).slot()));
+        linked.try_for_each(|other| scratch.load(source, other))
+    })
+}
+
+/// The most that the op copies of what the scratch keyspace shares with its source. This may take as long as the op.
+pub(crate) fn copying_bytes(scratch: &Scratch, op: Outline<'_>, stamp: Timestamp) -> u64 {
+    let copies = Copies::of([op], scratch.keyspace(), stamp, Precision::Exact { bytes_max: 0 });
+    let value_bytes =
+        if copies.bytes() > SEARCHED_BYTES_MIN { copies.shared_bytes(scratch.keyspace()) } else { copies.bytes() };
+    value_bytes + scratch.table_copy_bytes(op.possible_keys(), op.header.database)
+}
+
+fn reaches_other_keys(op: Outline<'_>) -> bool {
+    table::row_of(op.header.code).is_some_and(|row| row.check_reach.is_some())
+}

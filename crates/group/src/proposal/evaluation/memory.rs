@@ -1,0 +1,170 @@
+//! The memory of an evaluation. Hot path.
+//!
+//! Each write is checked twice before it runs. Its declared bound must fit on all nodes of the group, which will apply
+//! it. And this node reserves what the write may allocate on the scratch copy, including the nodes that it copies of
+//! values which the source shares. All else, such as loaded keys and a script's heap, is metered as it grows.
+//!
+//! § An evaluation never waits for memory, because it holds the proposer, which its evictions need. A request without
+//! room is discarded whole. It waits beside the proposer until twice what it has measured is free, and runs again.
+//!
+//! § The meter decides whether and when a request is logged, never what a logged op does.
+
+use kvorum_command::{Copies, NeededStubs, Outline, Peak, Precision, op};
+use kvorum_keyspace::{NotOwned, Picked};
+use kvorum_runtime::ledger::Reservation;
+
+use crate::credit::copying_bytes;
+use crate::proposal::evaluation::Evaluation;
+
+/// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
+const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
+/// A smaller scratch copy cannot make a write copy more than the slack of its bound.
+const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
+
+/// Why a request has ended that must not simply be sent again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// Its entry would never fit on the group's nodes.
+    TooLarge,
+    /// This node has no room for its evaluation, and no eviction is made for it.
+    Shortage,
+}
+
+impl Evaluation<'_> {
+    /// Whether the writes so far have used up the memory that `maxmemory` leaves them.
+    #[doc(hidden)]
+    pub fn is_out_of_memory(&self) -> bool {
+        self.growth_bytes() > self.allowance.request_bytes
+    }
+
+    /// To be called after an error of a command.
+    #[doc(hidden)]
+    pub fn take_refusal(&mut self) -> Option<Refusal> {
+        self.refusal.take()
+    }
+
+    /// Begins a request. With `may_plan` it could be logged without an evaluation, and ends if it finds no memory.
+    #[doc(hidden)]
+    pub fn begin_request(&mut self, may_plan: bool) {
+        (self.may_plan, self.reservation.is_freeing) = (may_plan, false);
+    }
+
+    /// Whether a request of this chunk has ended in order to be planned.
+    #[doc(hidden)]
+    pub fn needs_plan(&self) -> bool {
+        self.needs_plan
+    }
+
+    #[doc(hidden)]
+    pub fn reservation(&mut self) -> &mut Reservation {
+        &mut self.reservation
+    }
+
+    /// The request could not run with `bytes`. True if it has overrun, and will wait until more is free. § A script
+    /// that allocates without end must not empty a cache, so that ends at a third of what evictions could free.
+    #[doc(hidden)]
+    pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
+        let may_wait = bytes <= (self.fitting.room.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
+        if may_wait {
+            (self.fitting.lacked, self.has_overrun) = (Some(Peak::working(bytes)), true);
+        }
+        may_wait
+    }
+
+    /// A checkpoint, ahead of a step that allocates at most `bytes`.
+    #[inline]
+    pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), NotOwned> {
+        if self.has_room_for(bytes) { Ok(()) } else { Err(self.note_shortage()) }
+    }
+
+    /// § To be called before the op at `start` runs on the scratch copy.
+    pub(super) fn make_room_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
+        let (op, keyspace, stamp) = (self.op_at(start), self.scratch.keyspace(), self.stamp());
+        let copied_bytes = match keyspace.bytes() {
+            ..=SMALL_SCRATCH_BYTES_MAX => 0,
+            _ => Copies::of([op], keyspace, stamp, Precision::Quick).bytes(),
+        };
+        let bytes = &self.chunk.ops[start..];
+        let work_bytes =
+            || op::extra_bytes_in(bytes, keyspace).saturating_add(op::expiry_bytes(bytes, keyspace, stamp));
+        if self.is_brief && work_bytes() > BRIEF_WORK_BYTES_MAX {
+            self.begin_long_work()?;
+        }
+        self.fit_write(start)?;
+        self.fetch_for_write(start)?;
+        let op = self.op_at(start);
+        let own_bytes = self.fitting.scratch_bytes(op);
+        let table_bytes = self.scratch.table_copy_bytes(op.possible_keys(), op.header.database);
+        if self.has_room_for(own_bytes + copied_bytes + table_bytes) {
+            return Ok(());
+        }
+        self.begin_long_work()?;
+        self.reserve(own_bytes + copying_bytes(self.scratch, self.op_at(start), stamp))
+    }
+
+    fn op_at(&self, start: usize) -> Outline<'_> {
+        Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded")
+    }
+
+    /// § The ops are copied once more, when their buffer grows and when they become an entry.
+    #[inline]
+    fn has_room_for(&mut self, bytes: u64) -> bool {
+        self.reservation.later_bytes = self.chunk.ops.len() as u64;
+        self.reservation.reserve(bytes).is_some()
+    }
+
+    #[cold]
+    fn note_shortage(&mut self) -> NotOwned {
+        if self.is_brief {
+            self.has_overrun = true;
+        } else if self.may_plan {
+            // Apply changes the values in place, and needs no scratch copy.
+            self.needs_plan = true;
+        } else if !self.awaits_more_than(self.reservation.needed_bytes()) {
+            self.refusal = Some(Refusal::Shortage);
+        }
+        NotOwned
+    }
+
+    /// Only an evaluation on another thread may go beyond the group's credit, since the proposer then asks for a loan.
+    /// A request that has to wait for memory overruns.
+    fn fit_write(&mut self, start: usize) -> Result<(), NotOwned> {
+        // § A simulation has no meter, and draws its shortages from its seed.
+        #[cfg(debug_assertions)]
+        if kvorum_runtime::clock::simulated::clocks().is_some()
+            && !self.is_brief
+            && kvorum_runtime::random::draw_u64().is_multiple_of(64)
+        {
+            self.needs_plan |= self.may_plan;
+            if self.may_plan || self.awaits_more_than(0) {
+                return Err(NotOwned);
+            }
+        }
+        let op = Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded");
+        self.fitting.limit_kept(self.scratch.growth_bytes());
+        if self.fitting.try_add_next(op, self.scratch.keyspace()) {
+            return Ok(());
+        }
+        if !self.is_brief && self.fitting.try_add_measured(op, self.scratch.keyspace()) {
+            return Ok(());
+        }
+        self.has_overrun |= self.is_brief || self.fitting.lacked.is_some();
+        self.refusal = (!self.has_overrun).then_some(Refusal::TooLarge);
+        Err(NotOwned)
+    }
+
+    /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for them.
+    fn fetch_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
+        if self.source.does_any_replica_spill() {
+            let mut needed = NeededStubs::new(self.scratch.keyspace());
+            needed.add_op(self.op_at(start));
+            let stubs = needed.stubs;
+            if !stubs.is_empty() {
+                self.begin_long_work()?;
+                self.reserve(stubs.iter().map(Picked::memory_bytes).sum())?;
+                self.scratch.keyspace().fetch_and_make_hot(stubs);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! Makes room for what an entry copies of values that others hold (`command/copies.rs`). Hot path.
+//!
+//! § The holder of the old version pays. If the copies do not fit, each capture saves those values at once and passes
+//! them on first, a move that holds them ends, and apply waits. No new holder takes them meanwhile. This holds for
+//! deletions too, and for the entries that a leader has admitted itself.
+//!
+//! § Apply waits only for captures and reads, and abandons the captures that exceed its patience. Other holders need
+//! apply in order to release. So the proposer empties its overlay beforehand (`proposer/overlay.rs`), and the copy of
+//! an index's document is part of the op's own bound. The bytes that a COPY shares count as data, so they are free.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use kvorum_command::{Copies, Outline, Precision};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_raft::log::READ_BYTES_MAX;
+use kvorum_raft::{Batch, Entry, batch, blocking};
+use openraft::EntryPayload;
+use tokio::time::Instant;
+
+use crate::state_machine::apply::APPLIED_AT_ONCE;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::room::{Claim, Thread};
+
+/// How long the group's writes wait for a capture to pass a value on.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A read cannot be abandoned, and the holder may be no read at all. After this time the entry is applied in any case.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Copies may take a node this far into its reserve, as deletions may.
+const KEPT_RESERVE_PART: u64 = 4;
+/// Less than this is not worth waiting for a holder that may not exist.
+const SMALL_BYTES_MAX: u64 = 256 << 10;
+
+/// What apply tells a replica's snapshot, and its own reads.
+#[derive(Debug, Default)]
+pub(super) struct CopyWait {
+    lacks_room: AtomicBool,
+    is_overdue: AtomicBool,
+}
+
+/// Lasts until the entry is applied.
+#[derive(Default)]
+pub(super) struct CopyRoom<'a> {
+    _claim: Claim<'a>,
+    _lack: Option<Lack<'a>>,
+}
+
+/// Resets the flags when it is dropped.
+struct Lack<'a>(&'a CopyWait);
+
+impl CopyWait {
+    /// Whether the next entry, or the one that is being applied, changes values that nobody else may take.
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room.load(SeqCst)
+    }
+
+    /// Whether a snapshot must give up what it holds.
+    pub fn is_overdue(&self) -> bool {
+        self.is_overdue.load(SeqCst)
+    }
+}
+
+impl GroupState {
+    /// Whether an entry with these `extra_ops` has to look at its copies.
+    ///
+    /// Nothing tells of the reads that hold values. Beside those, a short entry copies little, and many of them soon
+    /// leave the node without spare memory.
+    #[inline]
+    pub(super) fn may_lack_room_to_copy(&self, extra_ops: usize) -> bool {
+        let spare_bytes = self.keyspace.spare_bytes();
+        self.keyspace.bytes() > spare_bytes
+            && (extra_ops > APPLIED_AT_ONCE || spare_bytes == 0 || self.keyspace.has_old_versions())
+    }
+
+    /// Whether the batch's copies fit even if all its values are shared.
+    pub(super) fn has_room_to_copy(&self, batch: &Batch) -> bool {
+        self.claim_for_copies(self.copies_of(batch, Precision::Quick).bytes()).is_some()
+    }
+
+    /// Returns when `entry` may be applied. § The caller holds the turn to apply, which most captures need to begin.
+    pub(super) async fn await_room_to_copy(self: &Arc<Self>, entry: &Entry) -> io::Result<CopyRoom<'_>> {
+        let EntryPayload::Normal(batch) = &entry.payload else { return Ok(CopyRoom::default()) };
+        let find = |precision| {
+            let (state, batch) = (self.clone(), batch.clone());
+            move || state.copies_of(&batch, precision)
+        };
+        let quick = find(Precision::Quick);
+        let copies = if batch.0.len() as u64 <= READ_BYTES_MAX { quick() } else { blocking(quick).await? };
+        if let Some(claim) = self.claim_for_copies(copies.bytes()) {
+            return Ok(CopyRoom { _claim: claim, _lack: None });
+        }
+        let copies = blocking(find(Precision::Exact { bytes_max: 0 })).await?;
+        if let Some(claim) = self.claim_for_copies(copies.bytes()) {
+            return Ok(CopyRoom { _claim: claim, _lack: None });
+        }
+        // § Before the captures are asked, so that a snapshot which begins later sees it.
+        self.room.copies.lacks_room.store(true, SeqCst);
+        let lack = Lack(&self.room.copies);
+        Ok(CopyRoom { _claim: self.await_holders(Arc::new(copies), entry).await?, _lack: Some(lack) })
+    }
+
+    async fn await_holders(self: &Arc<Self>, copies: Arc<Copies>, entry: &Entry) -> io::Result<Claim<'_>> {
+        // New reads of these buckets go through the log, and so come after the entry.
+        let mut key_slots: Vec<KeySlot> = copies.addresses().map(|address| address.key_slot).collect();
+        key_slots.dedup();
+        let _isolation = self.keyspace.isolate(key_slots);
+        let (began, mut demand, mut has_asked) = (Instant::now(), None, false);
+        loop {
+            let (state, copies, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
+            let shared_bytes = move || {
+                copies.addresses().filter(|_| must_ask).for_each(|address| state.keyspace.ask_to_release(address));
+                state.keyspace.reclaim(usize::MAX);
+                copies.shared_bytes(&state.keyspace)
+            };
+            let (bytes, has_captures) = (blocking(shared_bytes).await?, self.keyspace.has_old_versions());
+            if let Some(claim) = self.claim_for_copies(bytes) {
+                return Ok(claim);
+            }
+            if (bytes <= SMALL_BYTES_MAX && !has_captures)
+                || began.elapsed() >= WAIT_MAX
+                || self.refilled.takes(entry.log_id)
+            {
+                return Ok(Claim::default());
+            }
+            if has_captures && began.elapsed() >= PATIENCE && demand.is_none() {
+                tracing::warn!(group = %self.id, bytes, "a write has no room to copy what transfers hold, so they are abandoned");
+                self.room.copies.is_overdue.store(true, SeqCst);
+                demand = Some(self.room.ledger.demand_release());
+            }
+            demand.take_if(|_| !has_captures);
+            self.room.ledger.note_awaited();
+            self.room.sleep(Thread::Worker).await?;
+        }
+    }
+
+    fn copies_of(&self, batch: &Batch, precision: Precision) -> Copies {
+        let Ok((header, ops)) = batch::decode(batch) else { return Copies::default() };
+        let mut copies = Copies::of(Outline::all(&ops), &self.keyspace, header.stamp.max(self.stamp()), precision);
+        copies.remove_documents();
+        copies
+    }
+
+    fn claim_for_copies(&self, bytes: u64) -> Option<Claim<'_>> {
+        if bytes == 0 {
+            return Some(Claim::default());
+        }
+        self.room.claim(bytes, self.room.ledger.balance().reserve_bytes / KEPT_RESERVE_PART)
+    }
+}
+
+impl Drop for Lack<'_> {
+    fn drop(&mut self) {
+        self.0.is_overdue.store(false, SeqCst);
+        self.0.lacks_room.store(false, SeqCst);
+    }
+}
