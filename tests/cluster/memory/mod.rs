@@ -1,6 +1,8 @@
 //! `maxmemory`, eviction, client buffers, the resident size, and storage in memory.
 
 mod amplification;
+#[cfg(target_os = "linux")]
+mod bulk_deletes;
 mod client_memory;
 #[cfg(target_os = "linux")]
 mod crowds;
