@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use crate::ledger::capacity::{Lasting, Spilled, reserve_bytes, working_bytes};
 use crate::ledger::connections::kept_free_bytes;
 use crate::ledger::grant::{Held, Part};
-use crate::platform::MemoryGauge;
+use crate::ledger::others::{Others, Sharing};
+use crate::platform::{MemoryGauge, Taken};
 
 /// Less memory than this needs no grant of its own. Many small things ask in batches of this size.
 pub const ASKED_BYTES_MIN: u64 = 64 << 10;
@@ -23,6 +24,8 @@ const STUCK_PART: u64 = 8;
 const STUCK_MIN: Duration = Duration::from_secs(1);
 /// The loss of this part of the data counts as a flush, if it exceeds the working room.
 const FLUSHED_PART: u64 = 4;
+/// With its files in memory, the data gets this part of its room. The rest is for two snapshots and the log.
+const BESIDE_FILES_PART: u64 = 4;
 /// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
@@ -44,7 +47,11 @@ pub struct Balance {
     pub reserve_bytes: u64,
     /// What a full node keeps free for grants and gaps.
     pub working_bytes: u64,
+    /// § It includes the others in the node's cgroup, but not those on its machine. So only a limit at which the node
+    /// would be killed stops a load or a committed entry.
     pub charge_bytes: u64,
+    /// What other processes and files take of the limit.
+    pub others_bytes: u64,
     /// The `used_memory` of all replicas.
     pub data_bytes: u64,
     /// The most `data_bytes` that the node can hold. § It ignores grants, whose holders wait or give up instead.
@@ -55,7 +62,7 @@ pub struct Balance {
     /// larger request, since it would lose all its cold keys and gain little.
     pub swept_room_bytes: Option<u64>,
     pub spilled: Spilled,
-    /// The charge beside the data and the grants, and the part of it that no pass has tried to return yet.
+    /// The own charge beside the data and the grants, and the part of it that no pass has tried to return yet.
     pub overhead_bytes: u64,
     pub gap_bytes: u64,
     /// Negative when the node is in its reserve.
@@ -73,8 +80,11 @@ struct Books {
     gauge: Option<MemoryGauge>,
     measured: Option<Instant>,
     limit_bytes: u64,
-    /// `None` where the system does not say. The data and the grants then stand in.
+    /// The process's own charge. `None` where the system does not say. The data and the grants then stand in.
     charge_bytes: Option<u64>,
+    taken: Taken,
+    others: Others,
+    has_files_in_memory: bool,
     block_bytes: Option<u64>,
     data_bytes: u64,
     shared_bytes: u64,
@@ -158,6 +168,11 @@ impl Ledger {
 
     pub fn note_spilled(&self, spilled: Spilled) {
         self.books.lock().spilled = spilled;
+    }
+
+    /// Says that the log and the snapshots are on a file system in memory, where they count among the others.
+    pub fn note_files_in_memory(&self) {
+        self.books.lock().has_files_in_memory = true;
     }
 
     /// A defragmentation pass has ended, and the free pages are returned. `freed_bytes` of data went while it ran.
@@ -275,7 +290,7 @@ impl Books {
     fn measure(&mut self) {
         if let Some(reading) = self.gauge.as_mut().map(MemoryGauge::read) {
             self.limit_bytes = reading.limit_bytes.unwrap_or(UNLIMITED_BYTES).min(UNLIMITED_BYTES);
-            (self.charge_bytes, self.block_bytes) = (reading.charge_bytes, reading.block_bytes);
+            (self.charge_bytes, self.taken, self.block_bytes) = (reading.own_bytes, reading.taken, reading.block_bytes);
         }
         let now = Instant::now();
         let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
@@ -288,6 +303,36 @@ impl Books {
         let Balance { overhead_bytes, free_bytes, working_bytes, .. } = self.balance();
         self.stuck_since = (free_bytes < signed(working_bytes / STUCK_PART)).then(|| self.stuck_since.unwrap_or(now));
         self.lasting.note_overhead(overhead_bytes, self.limit_bytes, elapsed);
+        let (taken_bytes, room_bytes) = (self.taken.bytes(), self.room_bytes(self.lasting.bytes(self.limit_bytes)));
+        let held_bytes =
+            self.data_bytes.saturating_sub(self.hollow_bytes + self.spilled.bytes) + self.next_snapshot_bytes();
+        if self.others.note(Sharing { taken_bytes, held_bytes, room_bytes, working_bytes }, elapsed) {
+            tracing::warn!(
+                "other processes or files take {} MiB of this node's memory limit, so writes may wait; if that lasts \
+                 for a minute, the node's capacity falls",
+                taken_bytes >> 20
+            );
+        }
+    }
+
+    /// What the data and the others may take together, beside this overhead.
+    fn room_bytes(&self, overhead_bytes: u64) -> u64 {
+        let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), working_bytes(self.limit_bytes));
+        let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
+        self.limit_bytes.saturating_sub(kept_bytes + overhead_bytes)
+    }
+
+    /// The capacity in memory, beside this overhead.
+    fn hot_bytes(&self, overhead_bytes: u64) -> u64 {
+        let room_bytes = self.room_bytes(overhead_bytes);
+        let left_bytes = room_bytes.saturating_sub(self.others.allowed_bytes());
+        if self.has_files_in_memory { (left_bytes / 2).min(room_bytes / BESIDE_FILES_PART) } else { left_bytes }
+    }
+
+    /// § With its files in memory, a node withholds the room for its next snapshots from the writers. Nothing else
+    /// would let it shorten the log that they wait for.
+    fn next_snapshot_bytes(&self) -> u64 {
+        if self.has_files_in_memory { self.data_bytes } else { 0 }
     }
 
     fn book(&mut self, part: Part, before: Held, after: Held) {
@@ -304,15 +349,17 @@ impl Books {
         let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, spilled, .. } = *self;
         let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), working_bytes(limit_bytes));
         let (granted_bytes, lasting_bytes) = (part_bytes.iter().sum::<u64>(), self.lasting.bytes(limit_bytes));
-        let charge_bytes = match self.charge_bytes {
+        let own_bytes = match self.charge_bytes {
             Some(bytes) => bytes.saturating_add(self.unmeasured_bytes),
             None => (data_bytes + granted_bytes - self.promised_bytes).saturating_sub(spilled.bytes),
         };
         let hollow_bytes = self.hollow_bytes.min(data_bytes);
-        let overhead_bytes = (charge_bytes + hollow_bytes + spilled.bytes).saturating_sub(data_bytes + granted_bytes);
-        let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
-        let hot_bytes = limit_bytes.saturating_sub(kept_bytes + lasting_bytes);
-        let settled_bytes = limit_bytes.saturating_sub(kept_bytes + self.lasting.settled_bytes(limit_bytes));
+        let overhead_bytes = (own_bytes + hollow_bytes + spilled.bytes).saturating_sub(data_bytes + granted_bytes);
+        let charge_bytes = own_bytes.saturating_add(self.taken.in_cgroup_bytes);
+        let withheld_bytes =
+            self.promised_bytes.saturating_add(self.taken.on_machine_bytes + self.next_snapshot_bytes());
+        let hot_bytes = self.hot_bytes(lasting_bytes);
+        let settled_bytes = self.hot_bytes(self.lasting.settled_bytes(limit_bytes));
         let cold_capacity_bytes = spilled.capacity_bytes(hot_bytes, settled_bytes.saturating_sub(hot_bytes));
         let fixed_bytes = data_bytes.saturating_sub(hollow_bytes + spilled.bytes + spilled.spillable_bytes);
         let swept_bytes = settled_bytes.saturating_sub(fixed_bytes) + working_bytes / 2;
@@ -321,6 +368,7 @@ impl Books {
             reserve_bytes,
             working_bytes,
             charge_bytes,
+            others_bytes: self.taken.bytes(),
             data_bytes,
             capacity_bytes: hot_bytes + hollow_bytes + cold_capacity_bytes,
             cold_capacity_bytes,
@@ -328,7 +376,7 @@ impl Books {
             spilled,
             overhead_bytes,
             gap_bytes: overhead_bytes.saturating_sub(lasting_bytes),
-            free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(self.promised_bytes)),
+            free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(withheld_bytes)),
             block_bytes: self.block_bytes.unwrap_or(u64::MAX),
             wanted_bytes,
             part_bytes,
@@ -397,6 +445,23 @@ mod tests {
         tokio::time::advance(STUCK_MIN).await;
         assert_eq!(after_pass(30 * MB), before);
         assert_eq!(after_pass(MB), before - 11 * MB);
+    }
+
+    #[test]
+    fn others_delay_writes_but_are_no_overhead_and_only_those_in_the_cgroup_stop_a_load() {
+        let (in_cgroup_bytes, on_machine_bytes) = (200 * MB, 200 * MB);
+        for (taken, stops_load) in [
+            (Taken { in_cgroup_bytes, on_machine_bytes: 0 }, true),
+            (Taken { in_cgroup_bytes: 0, on_machine_bytes }, false),
+        ] {
+            let ledger = nearly_full();
+            let before = ledger.measure();
+            ledger.books.lock().taken = taken;
+            ledger.note_pass(0);
+            let after = ledger.measure();
+            assert_eq!((after.free_bytes, after.capacity_bytes), (-signed(100 * MB), before.capacity_bytes));
+            assert_eq!(after.last_room_bytes() < 0, stops_load);
+        }
     }
 
     #[test]

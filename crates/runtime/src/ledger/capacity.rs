@@ -51,6 +51,11 @@ pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
     ((24 << 20) + limit_bytes / 16).min(limit_bytes / 6)
 }
 
+/// By how much the capacity may rise in this time.
+pub(super) fn rise_bytes(working_bytes: u64, elapsed: Duration) -> u64 {
+    (working_bytes as f64 * elapsed.div_duration_f64(RISE_TIME)) as u64
+}
+
 impl Spilled {
     /// What spilling adds to a capacity in memory of `hot_bytes`, which has lately fallen by `fallen_bytes`. It does
     /// not depend on how far the sweep has come.
@@ -87,9 +92,9 @@ impl Lasting {
 
     /// Follows a lower overhead, slowly.
     pub fn note_overhead(&mut self, overhead_bytes: u64, limit_bytes: u64, elapsed: Duration) {
-        let fall_bytes = working_bytes(limit_bytes) as f64 * elapsed.div_duration_f64(RISE_TIME);
-        self.bytes = self.bytes.min(overhead_bytes.max(self.bytes.saturating_sub(fall_bytes as u64)));
-        let risen_bytes = overhead_bytes.min(self.settled_bytes.saturating_add(fall_bytes as u64 / SETTLING_FACTOR));
+        let fall_bytes = rise_bytes(working_bytes(limit_bytes), elapsed);
+        self.bytes = self.bytes.min(overhead_bytes.max(self.bytes.saturating_sub(fall_bytes)));
+        let risen_bytes = overhead_bytes.min(self.settled_bytes.saturating_add(fall_bytes / SETTLING_FACTOR));
         self.settled_bytes = self.settled_bytes.max(risen_bytes).min(self.bytes(limit_bytes));
     }
 

@@ -14,6 +14,7 @@
 //!
 //! `books` holds these sums, `grant` is one entry in them, and `capacity` decides how much data the node can hold.
 //! `transfers` keeps writers from waiting long for a snapshot, a backup or a move, and `connections` limits clients.
+//! `others` allows for the processes and files that share the limit.
 //! `reservation` is a grant that grows with what the meter counts.
 //! `group/memory/` turns the capacity into evictions, and the free memory into credit for leaders.
 
@@ -21,6 +22,7 @@ mod books;
 mod capacity;
 mod connections;
 mod grant;
+mod others;
 mod reservation;
 mod transfers;
 

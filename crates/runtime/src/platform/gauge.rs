@@ -1,21 +1,20 @@
 //! Measures this process's *charge*: the memory that counts against its limit, and that the kernel cannot reclaim.
 //!
-//! The process's own anonymous pages are cheap to read and change quickly, so every reading has them. In a cgroup of
-//! its own, sockets, kernel memory, shared memory and further processes count too, and are read less often.
+//! The process's resident anonymous pages are cheap to read and change quickly, so every reading has them. Its swapped
+//! pages, its sockets and kernel memory, and what others take of the same cgroup or machine are read less often.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use super::cgroup::{Cgroup, ReadFile};
 use super::linux::{is_native, proc_text};
-use super::memory::{block_bytes_max, resident_bytes_max, tightest_cgroup};
+use super::memory::{Pool, addressable_bytes_max, block_bytes_max, kilobytes_field};
 use super::resident::anonymous_bytes_in;
 
 /// A container's limit can change while it runs.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
-const CGROUP_INTERVAL: Duration = Duration::from_millis(50);
-/// A cgroup whose other processes hold more than this part of its limit at the start is not the node's own.
-const OTHERS_PART: u64 = 4;
+const BESIDE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct MemoryGauge {
@@ -23,93 +22,164 @@ pub struct MemoryGauge {
     set_bytes: u64,
     /// Kept open, so that a node without spare file descriptors can still measure.
     statm: Option<File>,
-    /// The directory of the process's own cgroup.
-    cgroup: Option<String>,
-    /// What that cgroup is charged beside this process's anonymous pages.
-    beside_bytes: u64,
-    limit_bytes: Option<u64>,
-    limit_read: Instant,
-    cgroup_read: Instant,
+    bounds: Bounds,
+    beside: Beside,
+    bounds_read: Instant,
+    beside_due: Instant,
 }
 
-/// Each figure is `None` where the system does not say.
+/// An optional figure is `None` where the system does not say.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GaugeReading {
     pub limit_bytes: Option<u64>,
-    pub charge_bytes: Option<u64>,
+    /// This process's own part of the charge.
+    pub own_bytes: Option<u64>,
+    pub taken: Taken,
     pub block_bytes: Option<u64>,
+}
+
+/// The part of the limit that this process cannot have, because others use it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Taken {
+    /// By other processes and files in its cgroup. The kernel kills a process when they fill the limit together.
+    pub in_cgroup_bytes: u64,
+    /// By the rest of the machine. This is an estimate, and the kernel may find more memory if it must.
+    pub on_machine_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Bounds {
+    limit_bytes: Option<u64>,
+    /// What is watched for the use of others.
+    pool: Option<Pool>,
+}
+
+/// What counts beside the process's resident anonymous pages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Beside {
+    own_bytes: u64,
+    taken: Taken,
 }
 
 impl MemoryGauge {
     /// The limit is the least of `set_bytes`, unless that is 0, and of what the system allows.
     pub fn new(set_bytes: u64) -> Self {
-        let (limit_bytes, now) = (limit_within(set_bytes), Instant::now());
+        let (bounds, now) = (Bounds::new(set_bytes, Pool::find(), &proc_text), Instant::now());
         let statm = File::open("/proc/self/statm").ok().filter(|_| is_native());
-        let mut gauge =
-            Self { set_bytes, statm, cgroup: None, beside_bytes: 0, limit_bytes, limit_read: now, cgroup_read: now };
-        // A lower limit of another kind is this process's share of the cgroup.
-        if let Some((bytes, directory)) = tightest_cgroup(&proc_text).filter(|(bytes, _)| Some(*bytes) == limit_bytes)
-            && let Some(beside_bytes) = gauge.beside_in(&directory).filter(|beside| *beside <= bytes / OTHERS_PART)
-        {
-            (gauge.cgroup, gauge.beside_bytes) = (Some(directory), beside_bytes);
-        }
-        gauge
+        Self { set_bytes, statm, bounds, beside: Beside::default(), bounds_read: now, beside_due: now }
+    }
+
+    /// The limit, if the buffers of sockets count against it.
+    pub fn limit_on_sockets(&self) -> Option<u64> {
+        let are_charged = matches!(&self.bounds.pool, Some(Pool::Cgroup(cgroup)) if cgroup.is_version_2);
+        self.bounds.limit_bytes.filter(|_| are_charged)
     }
 
     pub(crate) fn read(&mut self) -> GaugeReading {
         let now = Instant::now();
         // Outside Linux the limit never changes, and reading it starts a program.
-        if self.statm.is_some() && now >= self.limit_read + LIMIT_INTERVAL {
-            (self.limit_bytes, self.limit_read) = (limit_within(self.set_bytes).or(self.limit_bytes), now);
+        if self.statm.is_some() && now >= self.bounds_read + LIMIT_INTERVAL {
+            if let Some(pool) = Pool::find() {
+                self.bounds = Bounds::new(self.set_bytes, Some(pool), &proc_text);
+            }
+            self.bounds_read = now;
         }
-        if let Some(directory) = self.cgroup.as_ref().filter(|_| now >= self.cgroup_read + CGROUP_INTERVAL) {
-            (self.beside_bytes, self.cgroup_read) = (self.beside_in(directory).unwrap_or(self.beside_bytes), now);
+        if now >= self.beside_due {
+            let beside = self.bounds.beside(&|| self.resident_bytes(), &proc_text);
+            (self.beside, self.beside_due) = (beside.unwrap_or(self.beside), now + BESIDE_INTERVAL);
         }
-        let charge_bytes = self.own_bytes().map(|bytes| bytes + self.beside_bytes);
-        GaugeReading { limit_bytes: self.limit_bytes, charge_bytes, block_bytes: block_bytes_max() }
+        GaugeReading {
+            limit_bytes: self.bounds.limit_bytes,
+            own_bytes: self.resident_bytes().map(|bytes| bytes + self.beside.own_bytes),
+            taken: self.beside.taken,
+            block_bytes: block_bytes_max(),
+        }
     }
 
-    fn own_bytes(&self) -> Option<u64> {
+    fn resident_bytes(&self) -> Option<u64> {
         let mut text = [0; 160];
         let length = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
         Some(anonymous_bytes_in(str::from_utf8(&text[..length]).ok()?))
     }
+}
 
-    fn beside_in(&self, directory: &str) -> Option<u64> {
-        let before = self.own_bytes()?;
-        let charge_bytes = charge_of(&|name| proc_text(&format!("{directory}/{name}")))?;
-        Some(charge_bytes.saturating_sub(before.max(self.own_bytes()?)))
+impl Taken {
+    pub fn bytes(self) -> u64 {
+        self.in_cgroup_bytes + self.on_machine_bytes
     }
 }
 
-fn limit_within(set_bytes: u64) -> Option<u64> {
-    resident_bytes_max().into_iter().chain((set_bytes > 0).then_some(set_bytes)).min()
-}
-
-/// `read` returns the text of one of the cgroup's files.
-fn charge_of(read: &dyn Fn(&str) -> String) -> Option<u64> {
-    let stat = read("memory.stat");
-    let field = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-    let sum = |names: &[&str]| names.iter().filter_map(|name| field(name)).sum::<u64>();
-    if field("anon").is_some() {
-        return Some(sum(&["anon", "shmem", "sock", "kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]));
+impl Bounds {
+    fn new(set_bytes: u64, pool: Option<Pool>, read: ReadFile<'_>) -> Self {
+        let limits =
+            [(set_bytes > 0).then_some(set_bytes), pool.as_ref().map(Pool::bytes_max), addressable_bytes_max()];
+        let pool = match pool {
+            // The operator vouches for this share of the machine. It may stand for a limit that a container cannot see.
+            Some(Pool::Machine { total_bytes }) if (1..total_bytes).contains(&set_bytes) => {
+                Cgroup::of_container(read).map(Pool::Cgroup)
+            }
+            pool => pool,
+        };
+        Self { limit_bytes: limits.into_iter().flatten().min(), pool }
     }
-    // Version 1 has one figure for kernel memory. About 1/32 of the page cache is in it, and goes with that cache.
-    let kernel_bytes = read("memory.kmem.usage_in_bytes").trim().parse().unwrap_or(0_u64);
-    let anonymous_bytes: u64 = field("total_rss")?;
-    Some(anonymous_bytes + sum(&["total_shmem"]) + kernel_bytes.saturating_sub(sum(&["total_cache"]) / 32))
+
+    /// `None` if a figure cannot be read now.
+    fn beside(&self, resident: &dyn Fn() -> Option<u64>, read: ReadFile<'_>) -> Option<Beside> {
+        let (limit_bytes, before_bytes) = (self.limit_bytes?, resident()?);
+        // The process's size may change while its pool is read, and that must not pass for the use of others.
+        let resident = || Some(resident()?.max(before_bytes));
+        let swapped_bytes = kilobytes_field(&read("/proc/self/status"), "VmSwap:").unwrap_or(0);
+        let mut beside = Beside { own_bytes: swapped_bytes, taken: Taken::default() };
+        match &self.pool {
+            None => (),
+            Some(machine @ Pool::Machine { .. }) => {
+                beside.taken.on_machine_bytes = limit_bytes.saturating_sub(machine.free_bytes(read)? + resident()?);
+            }
+            Some(Pool::Cgroup(cgroup)) => {
+                let (charge, anonymous_bytes) = (cgroup.charge(read)?, resident()? + swapped_bytes);
+                // A lower limit of another kind is this process's share of the cgroup. The rest is for the others.
+                let rest_bytes = cgroup.limit_bytes - limit_bytes;
+                // The kernel does not say whose these are, so each process gets a part by its size.
+                let common_bytes = charge.socket_bytes + if rest_bytes == 0 { charge.kernel_bytes } else { 0 };
+                let part = anonymous_bytes as f64 / charge.anonymous_bytes.max(anonymous_bytes).max(1) as f64;
+                let part_bytes = (common_bytes as f64 * part) as u64;
+                beside.own_bytes += part_bytes;
+                beside.taken.in_cgroup_bytes =
+                    charge.bytes().saturating_sub(anonymous_bytes + part_bytes).saturating_sub(rest_bytes);
+            }
+        }
+        Some(beside)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::charge_of;
+    use super::*;
+    use crate::platform::cgroup::tests::machine;
+
+    const MB: u64 = 1 << 20;
 
     #[test]
-    fn the_charge_leaves_out_what_the_kernel_can_reclaim() {
-        let version_1 = "rss 1\ntotal_cache 640\ntotal_rss 1000\ntotal_rss_huge 500\ntotal_shmem 200\n";
-        let version_2 = "anon_thp 500\nanon 1000\nfile 9000\nsock 200\nslab_reclaimable 70\nslab_unreclaimable 30\n";
-        for (stat, expected) in [(version_1, Some(1230)), (version_2, Some(1230)), ("", None)] {
-            assert_eq!(charge_of(&|name| if name == "memory.stat" { stat } else { "50\n" }.to_owned()), expected);
+    fn the_process_and_the_others_are_told_apart() {
+        // The process has 90 MiB resident and 10 swapped. All figures are in MiB.
+        for (case, set, cgroup_max, [anon, shmem, sock], [limit, own, in_cgroup, on_machine]) in [
+            ("alone", 0, Some(256), [90, 0, 20], [256, 30, 0, 0]),
+            ("a neighbour of the same size", 0, Some(256), [190, 0, 20], [256, 20, 110, 0]),
+            ("files on tmpfs", 0, Some(256), [90, 70, 0], [256, 10, 70, 0]),
+            ("a share beside neighbours that keep to the rest", 128, Some(256), [190, 0, 0], [128, 10, 0, 0]),
+            ("a share beside neighbours that do not", 200, Some(256), [190, 0, 0], [200, 10, 44, 0]),
+            ("a container under a hidden limit", 256, None, [90, 70, 20], [256, 30, 0, 0]),
+            ("no limit", 0, None, [90, 0, 20], [8192, 10, 0, 8192 - (2048 - 256) - 90]),
+        ] {
+            let stat = format!("anon {}\nshmem {}\nsock {}", anon * MB, shmem * MB, sock * MB);
+            let max = cgroup_max.map_or("max".to_owned(), |mib: u64| (mib * MB).to_string());
+            let files = [("/memory.max", &max[..]), ("/memory.stat", &stat[..]), ("/memory.swap.current", "10485760")];
+            let host = machine("0::/\n", &files);
+            let read = |path: &str| if path == "/proc/self/status" { "VmSwap: 10240 kB".into() } else { host(path) };
+            let bounds = Bounds::new(set * MB, Pool::read(&read), &read);
+            let Beside { own_bytes, taken } = bounds.beside(&|| Some(90 * MB), &read).unwrap();
+            let found = [bounds.limit_bytes.unwrap(), own_bytes, taken.in_cgroup_bytes, taken.on_machine_bytes];
+            assert_eq!(found.map(|bytes| bytes / MB), [limit, own, in_cgroup, on_machine], "{case}");
         }
     }
 }

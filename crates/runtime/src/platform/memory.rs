@@ -1,26 +1,70 @@
-//! How much memory this process may use: its container's limit, or else the machine's memory.
+//! How much memory this process may use, and whom it shares that with: its cgroup, or else the machine.
 
-use std::path::Path;
 use std::process::Command;
 
 use rustix::process::{Resource, getrlimit};
 
+use super::cgroup::{Cgroup, ReadFile};
 use super::linux::{is_native, output_of, proc_text};
+
+/// This part of a pool, up to `MARGIN_BYTES_MAX`, stays for the files of running programs. The kernel counts those as
+/// available, but thrashes without them.
+const MARGIN_PART: u64 = 16;
+const MARGIN_BYTES_MAX: u64 = 256 << 20;
+
+/// The memory that this process shares with others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Pool {
+    Cgroup(Cgroup),
+    Machine { total_bytes: u64 },
+}
 
 /// The smallest of the machine's memory and the limits of this process's cgroup and its ancestors. `None` if the
 /// operating system does not say.
 pub fn memory_bytes_max() -> Option<u64> {
-    if is_native() {
-        return smallest_limit(proc_text);
-    }
-    let output = output_of(Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]));
-    str::from_utf8(&output).ok()?.trim().parse().ok()
+    Pool::find().map(|pool| pool.bytes_max())
 }
 
-/// The resident size at which this process fails: [`memory_bytes_max`], or what fits into its address space.
-pub(super) fn resident_bytes_max() -> Option<u64> {
-    let of_address_space = getrlimit(Resource::As).current.map(resident_in_address_space);
-    memory_bytes_max().into_iter().chain(of_address_space).min()
+impl Pool {
+    pub fn find() -> Option<Self> {
+        if is_native() {
+            return Self::read(&proc_text);
+        }
+        let output = output_of(Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]));
+        Some(Self::Machine { total_bytes: str::from_utf8(&output).ok()?.trim().parse().ok()? })
+    }
+
+    pub fn read(read: ReadFile<'_>) -> Option<Self> {
+        let machine = kilobytes_field(&read("/proc/meminfo"), "MemTotal:");
+        let pools = machine.map(|total_bytes| Self::Machine { total_bytes }).into_iter();
+        pools.chain(Cgroup::tightest(read).map(Self::Cgroup)).min_by_key(Self::bytes_max)
+    }
+
+    pub fn bytes_max(&self) -> u64 {
+        match self {
+            Self::Cgroup(cgroup) => cgroup.limit_bytes,
+            Self::Machine { total_bytes } => *total_bytes,
+        }
+    }
+
+    /// What all its processes together can still take, less a margin.
+    pub fn free_bytes(&self, read: ReadFile<'_>) -> Option<u64> {
+        let bytes = match self {
+            Self::Cgroup(cgroup) => cgroup.limit_bytes.saturating_sub(cgroup.charge(read)?.bytes()),
+            Self::Machine { .. } => kilobytes_field(&read("/proc/meminfo"), "MemAvailable:")?,
+        };
+        Some(bytes.saturating_sub((self.bytes_max() / MARGIN_PART).min(MARGIN_BYTES_MAX)))
+    }
+}
+
+/// The bytes in a line of /proc/meminfo or /proc/self/status.
+pub(super) fn kilobytes_field(text: &str, name: &str) -> Option<u64> {
+    text.split_once(name)?.1.split_once("kB")?.0.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The resident size that fits into this process's address space; `None` unless that is limited.
+pub(super) fn addressable_bytes_max() -> Option<u64> {
+    getrlimit(Resource::As).current.map(resident_in_address_space)
 }
 
 /// The program and the threads' stacks take address space, the allocator reserves it 128 MiB at a time, and some of its
@@ -48,66 +92,20 @@ pub(super) fn block_bytes_max() -> Option<u64> {
     Some(sizes.take_while(|bytes| *bytes > least).find(can_allocate).unwrap_or(least))
 }
 
-/// `read` returns a file's text, which is empty if the file is missing.
-fn smallest_limit(read: impl Fn(&str) -> String) -> Option<u64> {
-    let meminfo = read("/proc/meminfo");
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
-    let machine = total.and_then(|kilobytes| kilobytes.trim().parse::<u64>().ok()?.checked_mul(1024));
-    tightest_cgroup(&read).map(|(bytes, _)| bytes).into_iter().chain(machine).min()
-}
-
-/// The least limit among this process's cgroup and its ancestors, and the directory of the cgroup that has it.
-pub(super) fn tightest_cgroup(read: &dyn Fn(&str) -> String) -> Option<(u64, String)> {
-    // Without a limit, version 2 says "max", and version 1 a number larger than any machine's memory.
-    let limit_in = |file: String| Some((read(&file).trim().parse().ok()?, file.rsplit_once('/')?.0.to_owned()));
-    read("/proc/self/cgroup").lines().flat_map(limit_files).filter_map(limit_in).min_by_key(|(bytes, _)| *bytes)
-}
-
-/// The files that may hold a memory limit, for one line of /proc/self/cgroup. They include the root's file, because a
-/// container may see its own cgroup there while the line shows the host's path.
-fn limit_files(line: &str) -> Vec<String> {
-    let mut fields = line.splitn(3, ':').skip(1);
-    let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { return Vec::new() };
-    let (root, name) = match controllers {
-        "" => ("/sys/fs/cgroup", "memory.max"),
-        _ if controllers.split(',').any(|name| name == "memory") => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-        _ => return Vec::new(),
-    };
-    Path::new(path).ancestors().map(|group| format!("{root}{}", group.join(name).display())).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MACHINE: u64 = 8 << 30;
-
-    fn limit(cgroup: &str, files: &[(&str, &str)]) -> Option<u64> {
-        smallest_limit(|path| match path {
-            "/proc/meminfo" => "MemTotal:        8388608 kB\nMemFree: 1 kB\n".to_owned(),
-            "/proc/self/cgroup" => cgroup.to_owned(),
-            _ => {
-                let file = files.iter().find(|(name, _)| path.strip_prefix("/sys/fs/cgroup") == Some(name));
-                file.map(|(_, text)| format!("{text}\n")).unwrap_or_default()
-            }
-        })
-    }
-
-    #[test]
-    fn the_tightest_limit_of_a_cgroup_and_its_ancestors_counts() {
-        assert_eq!(limit("0::/\n", &[("/memory.max", "1000")]), Some(1000));
-        let nested = [("/a/b/c/memory.max", "max"), ("/a/b/memory.max", "900"), ("/a/memory.max", "700")];
-        assert_eq!(limit("0::/a/b/c\n", &nested), Some(700));
-        let version_1 = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
-        assert_eq!(limit(version_1, &[("/memory/docker/1/memory.limit_in_bytes", "500")]), Some(500));
-        assert_eq!(limit(version_1, &[("/memory/memory.limit_in_bytes", "600")]), Some(600));
-    }
+    use crate::platform::cgroup::tests::machine;
 
     #[test]
     fn without_a_lower_limit_the_machines_memory_counts() {
-        assert_eq!(limit("", &[]), Some(MACHINE));
-        assert_eq!(limit("0::/\n", &[("/memory.max", "max")]), Some(MACHINE));
-        assert_eq!(limit("4:memory:/\n", &[("/memory/memory.limit_in_bytes", "9223372036854771712")]), Some(MACHINE));
-        assert_eq!(smallest_limit(|_| String::new()), None);
+        for (lines, file) in [
+            ("", ("", "")),
+            ("0::/\n", ("/memory.max", "max")),
+            ("4:memory:/\n", ("/memory/memory.limit_in_bytes", "9223372036854771712")),
+        ] {
+            assert_eq!(Pool::read(&machine(lines, &[file])), Some(Pool::Machine { total_bytes: 8 << 30 }));
+        }
+        assert_eq!(Pool::read(&|_| String::new()), None);
     }
 }

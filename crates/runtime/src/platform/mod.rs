@@ -1,5 +1,7 @@
 //! Calls to the operating system that differ between platforms, or whose defaults do. `clock.rs` selects its own clock.
 
+mod cgroup;
+mod disk_space;
 mod gauge;
 mod huge_pages;
 mod linux;
@@ -10,10 +12,12 @@ mod program;
 mod resident;
 mod socket_file;
 
+pub use disk_space::{free_disk_bytes, is_in_memory};
 pub use gauge::MemoryGauge;
+pub(crate) use gauge::Taken;
 pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
-pub use listen::{check_listen, listen};
+pub use listen::{bound_buffers, check_listen, listen};
 pub use memory::memory_bytes_max;
 pub use open_files::raise_open_files_limit;
 pub use program::{own_program, program_path, restore_process_name};

@@ -11,6 +11,7 @@ pub struct MemoryFigures {
     pub capacity_bytes: u64,
     pub free_bytes: u64,
     pub overhead_bytes: u64,
+    pub others_bytes: u64,
     pub part_bytes: [u64; Part::ALL.len()],
     pub is_low: bool,
 }
@@ -25,6 +26,7 @@ impl MemoryFigures {
             capacity_bytes: if_limited(balance.expected_capacity_bytes()),
             free_bytes: if_limited(balance.free_bytes.max(0).unsigned_abs()),
             overhead_bytes: balance.overhead_bytes,
+            others_bytes: balance.others_bytes,
             part_bytes: balance.part_bytes,
             is_low: balance.is_low(),
         }
@@ -38,6 +40,7 @@ impl MemoryFigures {
             ("capacity", self.capacity_bytes),
             ("free", self.free_bytes),
             ("overhead", self.overhead_bytes),
+            ("others", self.others_bytes),
         ];
         sums.into_iter().chain(self.parts())
     }

@@ -1,0 +1,110 @@
+//! How much the capacity allows for the memory that others take of the node's limit. Pure.
+//!
+//! The *others* are the processes and files in the node's cgroup or, without one, the rest of the machine. What they
+//! take is missing from the free memory at once, which delays writes. It also takes the unused capacity at once, so
+//! that a cache beside a steady neighbour stops growing before it has no working room left.
+//!
+//! § The others displace data only after they have held the memory for a minute. A leader evicts for its fullest node,
+//! so a compiler beside one follower would otherwise empty the whole cache.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::ledger::capacity::rise_bytes;
+
+const PERIOD: Duration = Duration::from_secs(10);
+/// The present period, and a minute before it.
+const PERIOD_COUNT: usize = 7;
+/// Clients' writes pass the capacity by less than this part of the working room. Only a load goes further.
+const OVERSHOOT_PART: u64 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Others {
+    allowed_bytes: u64,
+    /// The newest first.
+    periods: VecDeque<Period>,
+    period_age: Duration,
+}
+
+/// One measurement.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sharing {
+    pub taken_bytes: u64,
+    /// The memory that the data needs.
+    pub held_bytes: u64,
+    /// What the data could have without the others.
+    pub room_bytes: u64,
+    pub working_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Period {
+    taken_bytes_min: u64,
+    held_bytes_max: u64,
+}
+
+impl Others {
+    pub fn allowed_bytes(&self) -> u64 {
+        self.allowed_bytes
+    }
+
+    /// Returns true once in each period throughout which the others have slowed the writers.
+    pub fn note(&mut self, sharing: Sharing, elapsed: Duration) -> bool {
+        let Sharing { taken_bytes, held_bytes, room_bytes, working_bytes } = sharing;
+        let held_bytes_max = self.periods.iter().map(|period| period.held_bytes_max).max().unwrap_or(0);
+        let mut has_slowed = false;
+        self.period_age += elapsed;
+        match self.periods.front_mut() {
+            Some(period) if self.period_age < PERIOD => {
+                period.taken_bytes_min = period.taken_bytes_min.min(taken_bytes);
+                period.held_bytes_max = period.held_bytes_max.max(held_bytes);
+            }
+            ended => {
+                has_slowed = ended.is_some_and(|ended| ended.taken_bytes_min > self.allowed_bytes + working_bytes / 2);
+                self.periods.truncate(PERIOD_COUNT - 1);
+                self.periods.push_front(Period { taken_bytes_min: taken_bytes, held_bytes_max: held_bytes });
+                self.period_age = Duration::ZERO;
+            }
+        }
+        let fallen_bytes = self.allowed_bytes.saturating_sub(rise_bytes(working_bytes, elapsed));
+        let mut bytes = self.allowed_bytes.min(taken_bytes).max(fallen_bytes);
+        if held_bytes > held_bytes_max {
+            // § The capacity only looked unused, as at a start. Data that is loaded gets its minute too.
+            bytes = bytes.min((room_bytes + working_bytes / OVERSHOOT_PART).saturating_sub(held_bytes));
+        }
+        // § By the data's recent peak. A cache stays a little below its capacity, which must not follow it downwards.
+        let unused_bytes = room_bytes.saturating_sub(held_bytes_max.max(held_bytes));
+        let lasting_bytes = self.periods.iter().map(|period| period.taken_bytes_min).min();
+        let lasting_bytes = lasting_bytes.filter(|_| self.periods.len() == PERIOD_COUNT).unwrap_or(0);
+        self.allowed_bytes = bytes.max(taken_bytes.min(unused_bytes)).max(lasting_bytes);
+        has_slowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn others_take_the_unused_capacity_at_once_and_displace_data_only_after_a_minute() {
+        // Each step lasts so many seconds, with what the others take, the data, and the capacity at its end.
+        let cases: [(&str, &[[u64; 4]]); 6] = [
+            ("a steady neighbour", &[[1, 80, 0, 100], [5, 80, 102, 100], [90, 80, 98, 100]]),
+            ("a compiler", &[[90, 0, 150, 180], [1, 170, 150, 150], [58, 170, 145, 150], [8, 0, 145, 180]]),
+            ("one that stays", &[[90, 0, 150, 180], [59, 100, 150, 150], [12, 100, 150, 80], [1, 0, 80, 85]]),
+            ("one that pauses", &[[50, 100, 150, 150], [1, 0, 150, 155], [50, 100, 150, 150]]),
+            ("a load beside a compiler", &[[2, 170, 0, 10], [1, 170, 150, 145], [50, 170, 140, 145]]),
+            ("more than the room", &[[1, 900, 0, 0], [90, 900, 0, 0]]),
+        ];
+        for (case, steps) in cases {
+            let mut others = Others::default();
+            for &[seconds, taken_bytes, held_bytes, capacity_bytes] in steps {
+                let sharing = Sharing { taken_bytes, held_bytes, room_bytes: 180, working_bytes: 40 };
+                for _ in 0..seconds {
+                    others.note(sharing, Duration::from_secs(1));
+                }
+                assert_eq!(180_u64.saturating_sub(others.allowed_bytes()), capacity_bytes, "{case}: {sharing:?}");
+            }
+        }
+    }
+}
