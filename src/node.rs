@@ -43,6 +43,7 @@ mod cluster_flags;
 mod error;
 mod fatal_entries;
 mod file_modes;
+mod files_in_memory;
 mod first_load;
 mod following;
 mod history;
@@ -236,6 +237,7 @@ async fn begin_service(loaded: &LoadedConfig, record: &kvorum_raft::NodeRecord) 
 /// The settings as CONFIG shows them, within what the operating system allows.
 fn parameters_of(config: &mut Config) -> Result<ConfigTable, NodeError> {
     let clients_max = open_files::make_room_for_clients(config)?;
+    files_in_memory::lower_defaults(config);
     let memory_bytes = platform::memory_bytes_max().unwrap_or_else(|| {
         tracing::warn!("the size of this machine's memory is unknown, so a percentage in maxmemory means no limit");
         0

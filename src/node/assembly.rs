@@ -28,8 +28,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::node::NodeError;
 use crate::node::spilling::with_sweep;
+use crate::node::{NodeError, files_in_memory};
 
 /// Hints and questions of peers that wait for the coordinator.
 pub(super) const INBOX_MAX: usize = 1024;
@@ -161,6 +161,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         Transport::start_within(Some(memory.ledger.clone()), wire, peers, inbox)?
     };
     let promised = restart_vote_delay::renew(&config.data_dir, timers.election_max)?;
+    let log_bytes_max = files_in_memory::make_room(config, storage, &parameters, &memory.ledger);
     let seed = ReplicaSeed {
         duties: Arc::new(kvorum_group::PairDuties::new(config.standby_log_bytes.0)),
         data_directory: config.data_dir.clone(),
@@ -177,8 +178,8 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         promised,
         nonce: random::draw_u64(),
         started,
-        log_bytes_max: config.log_bytes_max.0,
-        snapshot_turns: SnapshotTurns::new(config.log_bytes_max.0),
+        log_bytes_max,
+        snapshot_turns: SnapshotTurns::new(log_bytes_max),
         walls: Arc::default(),
         leaderships: Arc::default(),
         late: Arc::default(),

@@ -8,6 +8,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use kvorum_runtime::platform;
 use parking_lot::{Condvar, Mutex};
 
 use crate::files::temporary_file;
@@ -59,8 +60,7 @@ impl Spool {
         let Queue { files, full_at, figures } = &mut *self.queue.lock();
         if figures.written_bytes >= *full_at {
             let file_bytes = FILE_BYTES_MIN.max((figures.written_bytes - figures.read_bytes) / FILE_PART);
-            let disk = rustix::fs::statvfs(&self.directory)?;
-            if disk.f_bavail.saturating_mul(disk.f_frsize) < self.free_bytes_min.saturating_add(4 * file_bytes) {
+            if platform::free_disk_bytes(&self.directory)? < self.free_bytes_min.saturating_add(4 * file_bytes) {
                 return Err(io::Error::other("the data directory's disk has no room for what the source sends"));
             }
             files.push_back((figures.written_bytes, temporary_file(&self.directory)?));

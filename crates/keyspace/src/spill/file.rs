@@ -64,7 +64,7 @@ impl Directory {
         }
         let (mut buffer, path) = (AlignedBuffer::new(BLOCK_BYTES), path.to_owned());
         let created = fs::create_dir_all(&path);
-        if is_in_memory(&path) {
+        if kvorum_runtime::platform::is_in_memory(&path) {
             return Err(SpillError::InMemory(path));
         }
         match created.and_then(|()| directory.create()).and_then(|file| file.write(buffer.get(), 0).map(|()| file)) {
@@ -170,9 +170,4 @@ fn bypass_cache(file: &File) -> io::Result<()> {
 #[cfg(not(target_os = "linux"))]
 fn bypass_cache(_: &File) -> io::Result<()> {
     Err(io::ErrorKind::InvalidInput.into())
-}
-
-/// Whether the file system is tmpfs or ramfs.
-fn is_in_memory(path: &Path) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|system| [0x0102_1994, 0x8584_58F6].contains(&i128::from(system.f_type)))
 }

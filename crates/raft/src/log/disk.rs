@@ -110,8 +110,7 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        let system = rustix::fs::statvfs(directory)?;
-        Ok(system.f_bavail.saturating_mul(system.f_frsize))
+        platform::free_disk_bytes(directory)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {

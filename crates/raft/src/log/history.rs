@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::platform;
 use parking_lot::Mutex;
 
 use crate::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
@@ -137,7 +138,8 @@ impl History {
         let mut can_wait = true;
         for folder in &self.folders {
             let disk = rustix::fs::statvfs(folder).map_err(|error| named(folder, &error.into()))?;
-            let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+            let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+            let free = platform::free_disk_bytes(folder).map_err(|error| named(folder, &error))?;
             let margin = MARGIN_BYTES_MAX.min(size / 4);
             lacking_bytes = lacking_bytes.max((free_bytes_min + margin).saturating_sub(free));
             can_wait &= free >= free_bytes_min + margin / 4;
