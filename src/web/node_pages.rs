@@ -82,8 +82,12 @@ pub fn serve_pages(
     serving: &mut JoinSet<()>,
 ) -> Result<(), String> {
     let Some(port) = config.http_port() else { return Ok(()) };
+    let socket_bytes = config.client_socket_bytes();
+    let bound =
+        |listener| socket_bytes.map_or(Ok(()), |bytes| platform::bound_buffers(&listener, bytes)).map(|()| listener);
     for address in config.listen_addresses(port) {
         let listener = platform::listen(address, TCP_BACKLOG)
+            .and_then(bound)
             .and_then(tokio::net::TcpListener::from_std)
             .map_err(|error| format!("cannot listen on {address} (http-port): {error}"))?;
         serving.start(serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));

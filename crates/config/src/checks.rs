@@ -1,5 +1,6 @@
 //! The rules that a node's settings must satisfy together.
 
+use super::derived::SOCKET_BYTES_MIN;
 use super::options::{Config, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICAS_MAX};
 use super::units::{ByteSize, HostPort, Storage, is_wildcard};
 
@@ -151,6 +152,9 @@ impl Config {
                 "spill-max: {} is not between 128mb and 16384gb; 0 turns spilling off",
                 self.spill_max
             ));
+        }
+        if (1..SOCKET_BYTES_MIN).contains(&self.client_socket_buffer.0) {
+            return Err(format!("client-socket-buffer: {} is below 16kb; 0 chooses a size", self.client_socket_buffer));
         }
         if (1..64 * MB).contains(&self.memory_limit.0) {
             return Err(format!("memory-limit: {} is below 64mb; 0 leaves the limit to the system", self.memory_limit));

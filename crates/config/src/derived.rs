@@ -4,12 +4,32 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kvorum_runtime::platform::MemoryGauge;
+
 use super::options::{Config, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use super::units::{HostPort, Storage};
 
 const REPLICAS_DEFAULT: u32 = 3;
+/// By default a client's socket buffers this part of a memory limit that it counts against.
+const SOCKET_PART: u64 = 16_384;
+pub(super) const SOCKET_BYTES_MIN: u64 = 16 << 10;
+/// From this size on the kernel's own tuning is better, since Linux grants a fixed buffer only about 200 KB.
+const TUNED_SOCKET_BYTES_MIN: u64 = 512 << 10;
 
 impl Config {
+    /// The bound on the kernel's buffers for each client; `None` leaves them to the kernel.
+    ///
+    /// § Requests that wait for memory stay in their sockets. Where those are charged, a thousand clients could
+    /// otherwise fill more than the node keeps free.
+    #[doc(hidden)]
+    pub fn client_socket_bytes(&self) -> Option<u32> {
+        let bytes = match self.client_socket_buffer.0 {
+            0 => (MemoryGauge::new(self.memory_limit.0).limit_on_sockets()? / SOCKET_PART).max(SOCKET_BYTES_MIN),
+            bytes => bytes,
+        };
+        u32::try_from(bytes).ok().filter(|_| bytes < TUNED_SOCKET_BYTES_MIN)
+    }
+
     #[doc(hidden)]
     pub fn spill_directory(&self) -> &PathBuf {
         self.spill_dir.as_ref().unwrap_or(&self.data_dir)

@@ -334,6 +334,11 @@ pub struct Config {
     /// Pause a client whose unsent replies exceed this size, until it reads some of them.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
+    /// What the kernel buffers of each client's unread requests and unsent replies. From 512kb on, the kernel decides.
+    /// 0 means 1/16384 of the memory limit, at least 16kb, under cgroup v2, and elsewhere that the kernel decides.
+    #[arg(long, default_value = "0", value_name = "SIZE", help_heading = "Limits")]
+    #[doc(hidden)]
+    pub client_socket_buffer: ByteSize,
     /// Most memory for the buffers of all clients of this node: a size, or a percentage (10%) of --maxmemory; 0 means
     /// no limit. At the limit, large requests and replies wait, and the largest clients that make no progress are
     /// closed.

@@ -277,6 +277,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("log-segment-bytes", |config| config.log_segment_bytes.0.to_string()),
     started_with("log-bytes-max", |config| config.log_bytes_max.0.to_string()),
     started_with("memory-limit", |config| config.memory_limit.0.to_string()),
+    started_with("client-socket-buffer", |config| config.client_socket_buffer.0.to_string()),
     started_with("disk-free-min", |config| config.disk_free_min.0.to_string()),
     started_with("spill-max", |config| config.spill_max.0.to_string()),
     started_with("standby-log-bytes", |config| config.standby_log_bytes.0.to_string()),

@@ -136,7 +136,11 @@ impl WriteHalf<'_> {
             Self::Unix(_) => return,
             Self::Tls(tls) => tls.socket().as_fd(),
         };
-        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes as u32);
+        let socket = socket2::SockRef::from(&socket);
+        // `client-socket-buffer` may have set a lower limit. 0 is none.
+        if !socket.tcp_notsent_lowat().is_ok_and(|set| (1..bytes as u32).contains(&set)) {
+            let _ = socket.set_tcp_notsent_lowat(bytes as u32);
+        }
     }
 
     #[cfg(not(target_os = "linux"))]

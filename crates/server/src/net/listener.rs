@@ -57,10 +57,13 @@ impl Listener {
     pub fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
         let config = &shared.config;
-        let sockets = match port.listeners.is_empty() {
+        let sockets: Vec<_> = match port.listeners.is_empty() {
             true => config.listen_addresses(config.port).into_iter().map(bind_one).collect::<io::Result<_>>()?,
             false => port.listeners.into_iter().map(TcpListener::into_std).collect::<io::Result<_>>()?,
         };
+        if let Some(bytes) = config.client_socket_bytes() {
+            sockets.iter().try_for_each(|socket| platform::bound_buffers(socket, bytes))?;
+        }
         let listen_unix = |path| platform::listen_unix(path, config.unixsocketperm, TCP_BACKLOG);
         let unix_socket = config.unixsocket.as_deref().map(listen_unix).transpose()?;
         Ok(Self { sockets, early_clients: port.clients, unix_socket, shared, runtimes })
