@@ -2,6 +2,8 @@
 
 use crate::harness::flags::AT_EASE;
 use crate::harness::membership::operate;
+use crate::harness::proxies::start_proxy;
+use crate::harness::queries::setting;
 use crate::harness::{Cluster, LIMIT, Node, eventually};
 
 fn info(node: &Node, name: &str) -> f64 {
@@ -47,7 +49,7 @@ fn used_memory_follows_the_data_on_every_replica_and_its_peak_stays() {
 fn a_node_without_maxmemory_shows_its_limit_and_where_its_memory_is() {
     let cluster = Cluster::start(1, &["--memory-limit", "256mb"]);
     let (node, limit) = (&cluster.nodes[0], f64::from(256 << 20));
-    assert_eq!([info(node, "maxmemory"), info(node, "memory_limit")], [0.0, limit]);
+    assert_eq!(info(node, "memory_limit"), limit);
     for name in ["charge", "capacity", "free"] {
         assert!((1.0..limit).contains(&info(node, &format!("memory_{name}"))), "{name}");
         let is_sampled = || (1.0..limit).contains(&metric(node, &format!("kvorum_memory_{name}_bytes")));
@@ -60,6 +62,39 @@ fn a_node_without_maxmemory_shows_its_limit_and_where_its_memory_is() {
     eventually(LIMIT, || node.ask(&["INFO", "memory"]).text(), || granted() >= 2e6);
     assert!(node.ask_http("/api/v1/cluster").contains("\"limit_bytes\":268435456"));
     assert!(operate(node, &["status"]).unwrap().contains(" MB (0%)"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_store_that_refuses_writes_looks_full_in_info_also_through_a_proxy() {
+    let flags = ["--memory-limit", "64mb", "--storage", "memory", "--cluster-enabled", "no"];
+    let cluster = Cluster::start(1, &flags);
+    let (node, proxy) = (&cluster.nodes[0], &start_proxy(&cluster, &[]));
+    let fullness = |asked| info(asked, "used_memory") / info(asked, "maxmemory");
+    assert!(fullness(node) < 0.1 && fullness(proxy) < 0.1);
+    let (mut client, value) = (node.connect(), "x".repeat(100_000));
+    let mut replies = (0..1000).map(|number| client.call(&["SET", &format!("key:{number}"), &value]).unwrap().text());
+    assert!(replies.find(|reply| reply != "OK").unwrap().starts_with("OOM"));
+    for asked in [node, proxy] {
+        assert!((0.9..1.2).contains(&fullness(asked)), "{}", asked.ask(&["INFO", "memory"]).text());
+        assert_eq!(setting(asked, "maxmemory"), "0");
+    }
+    assert_eq!(metric(node, "kvorum_memory_max_bytes"), 0.0);
+    assert_eq!(node.ask(&["CONFIG", "SET", "maxmemory", "1000000"]).text(), "OK");
+    eventually(LIMIT, || proxy.log(), || [node, proxy].map(|asked| info(asked, "maxmemory")) == [1e6; 2]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_proxy_shows_the_memory_of_the_fullest_server() {
+    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--memory-limit", "1gb"]].concat());
+    cluster.nodes[1].replace_flag("--memory-limit", "128mb");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let proxy = &start_proxy(&cluster, &[]);
+    assert_eq!(proxy.ask(&["SET", "k", &"x".repeat(1_000_000)]).text(), "OK");
+    let is_shown = || info(proxy, "used_memory") > 1e6 && (50e6..128e6).contains(&info(proxy, "maxmemory"));
+    eventually(LIMIT, || proxy.ask(&["INFO", "memory"]).text(), is_shown);
 }
 
 #[test]

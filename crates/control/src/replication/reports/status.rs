@@ -72,6 +72,13 @@ impl Reports {
         }
     }
 
+    /// Among the servers that answer in time, the one whose data takes the largest part of its bound.
+    pub async fn fullest_server(&self) -> Option<NodeMemory> {
+        let part = |memory: &NodeMemory| (u128::from(memory.used_bytes) << 32).checked_div(memory.max_bytes.into());
+        let servers = self.memory_everywhere().await.into_iter().filter(|(node, _)| !node.is_proxy());
+        servers.map(|(_, memory)| memory).max_by_key(|memory| (part(memory), memory.used_bytes))
+    }
+
     pub(in crate::replication) async fn memory_everywhere(&self) -> SortedMap<NodeId, NodeMemory> {
         self.ask_all_nodes(Ask::Memory, self.own_memory()).await
     }

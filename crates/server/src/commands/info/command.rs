@@ -39,6 +39,9 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
     }
+    if context.shared.config.is_proxy && sections.contains(&Section::Memory) {
+        figures.fullest_server = Box::pin(context.shared.replication.reports.fullest_server()).await;
+    }
     // Persistence shows as `loading` that the source's snapshot is missing.
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
         figures.following = context.shared.replication.settings.follow_status().await;

@@ -8,8 +8,7 @@ use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::metrics::{CommandCounts, SpillFigures};
 use kvorum_runtime::task::{self, Stretch};
-use kvorum_topology::FollowStatus;
-use kvorum_topology::GroupId;
+use kvorum_topology::{FollowStatus, GroupId, NodeMemory};
 
 use crate::state::{
     ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
@@ -119,6 +118,8 @@ pub struct Figures {
     pub log_memory_bytes: u64,
     pub maxmemory_bytes: u64,
     pub maxmemory_policy: String,
+    /// On a proxy, the server whose data is closest to its bound.
+    pub fullest_server: Option<NodeMemory>,
     pub stats: StatFigures,
     pub cluster_id: String,
     pub node: String,
@@ -276,6 +277,7 @@ impl Figures {
             log_memory_bytes: shared.replication.replicas.log_memory_bytes(),
             maxmemory_bytes: tunables.maxmemory_bytes,
             maxmemory_policy: tunables.eviction_policy.to_string(),
+            fullest_server: None,
             stats: stats(shared, &groups),
             cluster_id: topology.cluster_id().to_string(),
             node: shared.replication.replicas.node().to_string(),
@@ -302,6 +304,13 @@ impl Figures {
     /// The memory that the data of all replicas here takes, led or not. `maxmemory` bounds this.
     pub fn used_bytes(&self) -> u64 {
         self.groups.iter().map(|group| group.keyspace_bytes).sum()
+    }
+
+    /// `used_memory` and `maxmemory`. § Tools divide one by the other, so a node that refuses writes must not look
+    /// unlimited or empty.
+    pub fn fullness(&self) -> NodeMemory {
+        let max_bytes = if self.maxmemory_bytes > 0 { self.maxmemory_bytes } else { self.memory.capacity_bytes };
+        self.fullest_server.unwrap_or(NodeMemory { used_bytes: self.used_bytes(), max_bytes })
     }
 
     /// All allocated memory that is not data.

@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 use kvorum_command::{MODULE_VERSION, MODULES};
 use kvorum_config::Storage;
 use kvorum_keyspace::DATABASE_COUNT;
-use kvorum_topology::{FollowStatus, LinkState};
+use kvorum_topology::{FollowStatus, LinkState, NodeMemory};
 
 use crate::commands::context::REDIS_VERSION;
 use crate::commands::info::figures::{Figures, ScriptFigures, Section, ratio};
@@ -218,7 +218,8 @@ fn clients(figures: &Figures, text: &mut Text) {
 }
 
 fn memory(figures: &Figures, text: &mut Text) {
-    let (used, most) = (figures.used_bytes(), figures.used_bytes_max);
+    let NodeMemory { used_bytes: used, max_bytes } = figures.fullness();
+    let most = figures.used_bytes_max.max(used);
     let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
     text.bytes("used_memory", used);
     text.bytes("used_memory_rss", resident);
@@ -227,14 +228,14 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("used_memory_overhead", figures.overhead_bytes());
     text.field("used_memory_startup", figures.startup_bytes);
     text.field("used_memory_dataset", used);
-    text.line(format_args!("used_memory_dataset_perc:{:.2}%", 100.0 * ratio(used, figures.grown_bytes())));
+    text.line(format_args!("used_memory_dataset_perc:{:.2}%", 100.0 * ratio(used, figures.grown_bytes().max(used))));
     text.field("allocator_allocated", allocated);
     text.field("allocator_active", allocated);
     text.field("allocator_resident", resident);
     text.field("allocator_muzzy", 0);
     text.bytes("total_system_memory", figures.process.system_memory_bytes);
     script_memory(&figures.scripts, text);
-    text.bytes("maxmemory", figures.maxmemory_bytes);
+    text.bytes("maxmemory", max_bytes);
     text.field("maxmemory_policy", &figures.maxmemory_policy);
     // What the allocator holds free is not known apart from what the program does not use.
     text.fields(&[("allocator_frag_ratio", "1.00"), ("allocator_frag_bytes", "0")]);
