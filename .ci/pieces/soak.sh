@@ -20,6 +20,7 @@ for row in \
 done
 piece soak-assertions check_short_soak
 piece soak-django check_spilled_cache
+piece cgroup2 check_cgroup_version_2
 
 check_soak_row() {
   local setting test=a_full_cache_is_never_killed
@@ -50,4 +51,11 @@ check_spilled_cache() {
     PYTHONPATH=bench "$applications/bin/python" bench/applications/spilled_cache.py \
       --kvorum "$target/release/kvorum" --storage "$storage"
   done
+}
+
+check_cgroup_version_2() {
+  need mke2fs e2fsprogs
+  build_release
+  step "a node under cgroup v2, in QEMU"
+  tests/cgroup2/run "$target/release/kvorum"
 }

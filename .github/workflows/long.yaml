@@ -1,7 +1,7 @@
 # Runs the pieces of `.ci/long` every week, each on a machine of its own.
 #
-# The pieces for Kubernetes, the image and the packages need Debian 12, and the first two also cgroup v1, which GitHub's
-# machines lack. They run only if the repository's variable DEBIAN_RUNNER has the label of such a machine.
+# The pieces for Kubernetes, the image, the packages and cgroup v2 need Debian 12, and the first two also cgroup v1, which
+# GitHub's machines lack. They run only if the repository's variable DEBIAN_RUNNER has the label of such a machine.
 name: Long checks
 
 on:
@@ -33,7 +33,7 @@ jobs:
           .ci/long list "${names[@]}" >pieces
           while read -r piece; do
             case "$piece" in
-              kubernetes-* | image | packages) runner="$DEBIAN_RUNNER" ;;
+              kubernetes-* | image | packages | cgroup2) runner="$DEBIAN_RUNNER" ;;
               *) runner=ubuntu-24.04 ;;
             esac
             if [ -z "$runner" ]; then echo "::warning::$piece is left out, because DEBIAN_RUNNER is not set"; continue; fi

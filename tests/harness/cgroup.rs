@@ -72,6 +72,11 @@ impl Cgroup {
         self.memory.is_some()
     }
 
+    /// `None` unless the cgroup is real.
+    pub fn memory_directory(&self) -> Option<&Path> {
+        self.memory.as_ref().map(|directory| directory.0.as_path())
+    }
+
     /// How many processes the kernel has killed at the limit.
     pub fn oom_kills(&self) -> u64 {
         let files =

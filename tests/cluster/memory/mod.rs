@@ -12,6 +12,8 @@ mod full_node_clients;
 #[cfg(target_os = "linux")]
 mod full_node_commands;
 #[cfg(target_os = "linux")]
+mod hosts;
+#[cfg(target_os = "linux")]
 mod indexes;
 #[cfg(target_os = "linux")]
 mod large_slots;
