@@ -1,9 +1,11 @@
-"""Peak resident size of full caches under `memory-limit`, and how much memory a node gives back.
+"""Peak charge of full caches under `memory-limit`, and how much memory a node gives back.
+
+A node's charge is its resident size without the program's file. Sizes are in units of 2^20 bytes, as in `330mb`.
 
 Write scenarios: three nodes take six times their limit in SETs of new keys from many pipelined clients. No node's peak
-resident size (VmHWM) may be above that limit. Sizes are in units of 2^20 bytes, as in `330mb`.
+charge may be above that limit.
 
-The other scenarios measure empty nodes, the resident size after most keys are deleted, flushed or expired, and SET
+The other scenarios measure empty nodes, the charge after most keys are deleted, flushed or expired, and SET
 throughput with and without eviction. The exit status is 1 if a node passes its bound, or a client sees an error.
 """
 
@@ -214,7 +216,7 @@ def empty_scenario(options: argparse.Namespace, name: str) -> bool:
     for count in (1, 3):
         with running(options, count, []) as nodes:
             time.sleep(2)
-            sizes.append(max(node.resident() for node in nodes))
+            sizes.append(max(node.charge() for node in nodes))
     passed = max(sizes) <= EMPTY_BYTES_MAX
     verdict = "" if passed else "  FAILED"
     print(f"{name:14} {sizes[0] / MB:.1f} MB alone, {sizes[1] / MB:.1f} MB as one of three{verdict}")
@@ -236,20 +238,20 @@ def removal_scenario(options: argparse.Namespace, name: str) -> bool:
     count, size, request = REMOVALS[name]
     keys = [b"key:%012d" % number for number in range(count)]
     with running(options, 1, []) as [node]:
-        empty = node.resident()
+        empty = node.charge()
         send_all(node.port, (encode(b"SET", key, b"v" * size) for key in keys))
-        full, left = node.resident(), count // 100 if request else 0
+        full, left = node.charge(), count // 100 if request else 0
         if request:
             send_all(node.port, (encode(request[0], key, *request[1:]) for key in random.sample(keys, count - left)))
         else:
             cli(node.port, "flushall")
         began, bound = time.monotonic(), empty + left * (KEY_BYTES + size) + LEFT_BYTES_MAX
-        passed = wait_for(lambda: node.resident() <= bound, RETURN_SECONDS_MAX)
+        passed = wait_for(lambda: node.charge() <= bound, RETURN_SECONDS_MAX)
         seconds = time.monotonic() - began
         time.sleep(4)
         print(
             f"{name:14} empty {empty / MB:.0f} MB, full {full / MB:.0f} MB, {bound / MB:.0f} MB after {seconds:.1f} s, "
-            f"then {node.resident() / MB:.0f} MB{'' if passed else '  FAILED'}"
+            f"then {node.charge() / MB:.0f} MB{'' if passed else '  FAILED'}"
         )
     return passed
 

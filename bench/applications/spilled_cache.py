@@ -109,7 +109,7 @@ def main() -> None:
             figures = [info(node.port) for node in nodes]
             assert all(own["evicted_keys"] == own["spill_stalls"] == "0" for own in figures), figures
             peak = max(node.peak() for node in nodes) // MB
-            print(f"{name}: {time.monotonic() - began:.0f} s, {site.request_count - count} reads, {peak} MiB resident")
+            print(f"{name}: {time.monotonic() - began:.0f} s, {site.request_count - count} reads, {peak} MiB charged")
 
         step("fill", lambda: list(pool.map(site.store, range(KEY_COUNT))))
         browsing = pool.submit(site.browse)

@@ -60,8 +60,20 @@ class Node:
     def resident(self) -> int:
         return self.status("VmRSS:")
 
+    def charge(self) -> int:
+        """The resident size without the pages of files, such as the program, which the kernel can reclaim."""
+        return self.status("RssAnon:") + self.status("RssShmem:")
+
+    def peak_charge(self) -> int:
+        """Since the start or `reset_peak`. The kernel's peak includes the pages of files, which hardly change."""
+        return self.status("VmHWM:") - self.status("RssFile:")
+
+    def reset_peak(self) -> None:
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
+
     def peak(self) -> int:
-        return max(self.earlier_peak, self.status("VmHWM:"))
+        """The highest charge of all starts."""
+        return max(self.earlier_peak, self.peak_charge())
 
     def cpu_seconds(self) -> float:
         # The id that clock_getcpuclockid(3) returns. This clock is finer than the 10 ms ticks of /proc.

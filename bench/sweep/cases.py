@@ -5,7 +5,7 @@ a count of elements. A part in square brackets stands for 1,000 copies, with `{j
 `{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
 its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
 DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
-PAGE stands for 1,000 bytes, and LARGE for 16 n bytes.
+PAGE stands for 1,000 bytes, LARGE for 16 n bytes, and `{tenth}` for n / 10. The names in SCRIPTS stand for their texts.
 A part in double square brackets stands for n / 10 copies, the same in each repetition. So does a request after `*`.
 A literal brace is written twice, and four times in a part that is copied.
 """
@@ -13,7 +13,7 @@ A literal brace is written twice, and four times in a part that is copied.
 from dataclasses import dataclass
 from typing import Literal
 
-Kind = Literal["small", "bulk", "amplifying", "pair"]
+Kind = Literal["small", "bulk", "amplifying", "removing", "pair"]
 
 
 @dataclass(frozen=True)
@@ -24,16 +24,32 @@ class Family:
     small: str = ""
     bulk: str = ""
     amplifying: str = ""
+    # These run once, and must not be refused.
+    removing: str = ""
     # The nodes spill, and have no `maxmemory`.
     spills: bool = False
 
     def loads(self) -> list[tuple[Kind, str]]:
         texts: dict[Kind, str] = {"small": self.small, "bulk": self.bulk, "amplifying": self.amplifying}
+        texts["removing"] = self.removing
         return [(kind, line.strip()) for kind, text in texts.items() for line in text.strip().splitlines()]
 
 
 # MIGRATE is always refused. The others change index definitions, which are no values and have a small, fixed limit.
 NOT_SWEPT = {"migrate", "ft.create", "ft.alter", "ft.dropindex", "ft.aliasadd", "ft.aliasupdate", "ft.aliasdel"}
+
+SCRIPTS = {
+    b"CALL": b"return redis.call(unpack(ARGV))",
+    # Calls the first argument with the key and each of the other arguments.
+    b"CALL_EACH": b"for i = 2, #ARGV do redis.call(ARGV[1], KEYS[1], ARGV[i]) end",
+    b"SCAN_AND_UNLINK": b"""
+        local cursor = '0'
+        repeat
+            local step = redis.call('SCAN', cursor, 'MATCH', ARGV[1], 'COUNT', 1000)
+            for _, key in ipairs(step[2]) do redis.call('UNLINK', key) end
+            cursor = step[1]
+        until cursor == '0'""",
+}
 
 FAMILIES = {
     "cold": Family(
@@ -44,6 +60,9 @@ FAMILIES = {
         bulk="""
             MSET [k{r} PAGE]; DEL [k{j}]
             BITOP XOR sum [k{r}]""",
+        removing="""
+            MULTI; * DEL k{r}; EXEC
+            EVAL SCAN_AND_UNLINK 0 k*7""",
         spills=True,
     ),
     "keys": Family(
@@ -66,6 +85,11 @@ FAMILIES = {
             SWAPDB 0 1
             FLUSHDB; FLUSHALL
             FUNCTION LOAD LIBRARY; FUNCTION DELETE sweep; FUNCTION RESTORE LIBRARIES; FUNCTION FLUSH""",
+        removing="""
+            MULTI; * DEL k{r}; UNLINK [[k{j}]]; EXEC
+            EVAL SCAN_AND_UNLINK 0 k*7
+            EVAL for~_,key~in~ipairs(redis.call('KEYS','k*7'))~do~redis.call('DEL',key)~end 0
+            EVAL for~_,key~in~ipairs(KEYS)~do~redis.call('DEL',key)~end {tenth} [[k{r}]]""",
     ),
     # Only with --spread.
     "split": Family(
@@ -77,6 +101,7 @@ FAMILIES = {
             MULTI; MSET [[cache:{r} VALUE]]; MGET [[cache:{j}]]; DEL [[cache:{j}]]; EXEC
             MULTI; SET cache:a{i} LARGE; MSET cache:b{i} LARGE cache:c{i} LARGE; EXEC
             MSET cache:a LARGE cache:e LARGE; MULTI; MGET cache:a cache:e cache:a; GETDEL cache:e; EXEC""",
+        removing="MULTI; * DEL cache:{r}; UNLINK [[cache:{j}]]; EXEC",
     ),
     "string": Family(
         "APPEND k BLOCK",
@@ -116,6 +141,9 @@ FAMILIES = {
         amplifying="""
             COPY k c{i}; HSET c{i} [f{r} VALUE]
             RESTORE c{i} 0 PAYLOAD""",
+        removing="""
+            MULTI; HDEL k [[f{r}]]; HGETDEL k FIELDS {tenth} [[f{j}]]; EXEC
+            EVAL CALL_EACH 1 k HDEL [[f{r}]]""",
     ),
     "list": Family(
         "RPUSH k [{r}.0000000000000000000000001]",
@@ -135,6 +163,9 @@ FAMILIES = {
             COPY k c REPLACE; LTRIM c 0 9
             COPY k c; LPOP c {n}
             RESTORE c 0 PAYLOAD REPLACE""",
+        removing="""
+            RPUSH k [[x]]; MULTI; LREM k 0 x; LTRIM k {tenth} -1; LPOP k {tenth}; EXEC
+            RPUSH k [[x]]; EVAL CALL 1 k LREM k 0 x; EVAL CALL 1 k LTRIM k {tenth} -1; EVAL CALL 1 k LPOP k {tenth}""",
     ),
     "set": Family(
         "SADD k [member:of:the:large:set:{j}]; SADD few member:of:the:large:set:{r}",
@@ -149,6 +180,9 @@ FAMILIES = {
             SINTERSTORE c{i} k k
             SDIFFSTORE c k few
             COPY k c; SPOP c {n}""",
+        removing="""
+            MULTI; SREM k [[member:of:the:large:set:{r}]]; SPOP k {tenth}; EXEC
+            EVAL CALL_EACH 1 k SREM [[member:of:the:large:set:{r}]]; EVAL CALL 1 k SPOP k {tenth}""",
     ),
     "zset": Family(
         "ZADD k [{r} member:{j}]; ZADD few 1 member:{r}",
@@ -168,6 +202,11 @@ FAMILIES = {
             ZDIFFSTORE c{i} 2 k few
             ZRANGESTORE c{i} k 0 -1
             COPY k c REPLACE; ZREMRANGEBYSCORE c 9 +inf""",
+        removing="""
+            MULTI; ZREMRANGEBYSCORE k 0 {tenth}; ZREMRANGEBYRANK k 0 {tenth}; EXEC
+            MULTI; ZREM k [[member:{r}]]; ZPOPMIN k {tenth}; EXEC
+            EVAL CALL 1 k ZREMRANGEBYSCORE k 0 {tenth}; EVAL CALL 1 k ZREMRANGEBYRANK k 0 {tenth}
+            EVAL CALL_EACH 1 k ZREM [[member:{r}]]; EVAL CALL 1 k ZPOPMIN k {tenth}""",
     ),
     "stream": Family(
         "EVAL for~i=1,1000~do~redis.call('XADD','k','0-*','field',ARGV[1])~end 1 k VALUE; XGROUP CREATE k g{i} 0",
@@ -189,6 +228,9 @@ FAMILIES = {
             XGROUP CREATE k a 0; XREADGROUP GROUP a c STREAMS k >; XGROUP DESTROY k a
             COPY k c REPLACE; XREADGROUP GROUP g1 c CLAIM 0 STREAMS c >; XTRIM c MAXLEN 9 ACKED; XTRIM c MAXLEN 9 DELREF
             COPY k c REPLACE; XTRIM c MAXLEN 9""",
+        removing="""
+            MULTI; XDEL k [[0-{r}]]; XTRIM k MINID 0-{tenth}; EXEC
+            EVAL CALL_EACH 1 k XDEL [[0-{r}]]; EVAL CALL 1 k XTRIM k MINID 0-{tenth}""",
     ),
     "geo": Family(
         "GEOADD k [1.{r} 1.{j} place:{j}]",
@@ -225,6 +267,9 @@ FAMILIES = {
             JSON.STRAPPEND k $.a[*].s "sixteen~more~bytes"
             COPY k c REPLACE; JSON.DEL c $.a[?@.n>9]
             RESTORE c{i} 0 PAYLOAD""",
+        removing="""
+            MULTI; JSON.DEL k $.a[?@.n<{tenth}]; JSON.ARRTRIM k $.a {tenth} -1; EXEC
+            EVAL CALL 1 k JSON.DEL k $.a[?@.n<{tenth}]; EVAL CALL 1 k JSON.ARRTRIM k $.a {tenth} -1""",
     ),
     "bloom": Family(
         "BF.MADD k [{j}]",
@@ -267,6 +312,9 @@ FAMILIES = {
             TS.MADD [k {r} {j}]
             TS.CREATE {{k}}d; TS.CREATERULE k {{k}}d AGGREGATION sum 1; TS.MADD [k 1{j}0000000 {r}]; DEL {{k}}d""",
         amplifying="RESTORE c{i} 0 PAYLOAD",
+        removing="""
+            MULTI; TS.DEL k 0 {tenth}; EXEC
+            EVAL CALL 1 k TS.DEL k 0 {tenth}""",
     ),
     "hyperloglog": Family(
         "PFADD k [{j}]",

@@ -2,7 +2,8 @@
 
 Each family of cases.py runs at one and at ten times a size, pipelined and not, on Valkey and on a cluster whose
 third node is down. Then the leader is killed and restarted, and the third node catches up. Pipelined runs keep their
-whole log, so all of it is replayed; the others take snapshots often. The exit status is 1 if anything is found.
+whole log, so all of it is replayed; the others take snapshots often. The exit status is 1 if a load fails by
+the rule in rule.py, causes an election, or leaves replicas that differ.
 """
 
 import argparse
@@ -12,7 +13,7 @@ import resource
 import socket
 import sys
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from harness.client import ask, cli, connect, encode, info
 from harness.nodes import MB, Launcher, Node, cluster, launcher, pause_rebalance, wait_for, wait_on
@@ -20,7 +21,8 @@ from harness.options import make_parser
 from harness.programs import find
 from harness.standby import becomes_equal, catch_up, url_of
 
-from sweep.cases import FAMILIES, NOT_SWEPT, Family, Kind
+from sweep.cases import FAMILIES, NOT_SWEPT, SCRIPTS, Family, Kind
+from sweep.rule import judge_charge, judge_deaths, judge_errors, judge_growth, judge_stretch
 
 MEMORY_LIMIT = 215 * MB
 # Valkey has no other limit, so both servers get this one for their data.
@@ -32,16 +34,10 @@ SPILLING_LOG_BYTES = 8 << 30
 SPILLING = ["--spill-max", "4gb"]
 SPREAD_GROUPS = 3
 SPREAD = ["--spread", "cache:", "--groups", str(SPREAD_GROUPS)]
-REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS", "call('KEYS'")
+REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS", "call('KEYS'", "EVAL SCAN_AND_UNLINK")
 # This many blocks push the keys to the spill disk at the smaller size too, so that both sizes do the same kind of job.
 BALLAST = 3000
 BULK = 1000
-# Ten times the job may take this many times the processor time: cache misses and tree depth grow too.
-GROWTH_MAX = 30
-# Shorter times are mostly the idle node's.
-SECONDS_MIN = 0.02
-# The processor time for which a command may keep a worker.
-STRETCH_SECONDS_MAX = 0.05
 LIBRARY = b"#!lua name=sweep\nredis.register_function('one', function() return 1 end)"
 # Valkey lacks some commands, such as those of JSON.
 UNKNOWN = ("ERR unknown command", "ERR Unknown command called from script")
@@ -52,12 +48,13 @@ PONG = b"+PONG\r\n"
 class Cost:
     peak_bytes: int
     seconds: float
-    met_limit: bool = False
-    error: str = ""
-    stretch_seconds: float = 0
+    errors: list[str] = field(default_factory=list)
+    # In seconds, with its command.
+    stretch: tuple[float, str] = (0, "")
 
     def cells(self) -> str:
-        return f"{self.peak_bytes // MB}{' (OOM)' * self.met_limit} | {self.seconds * 1000:.0f}"
+        is_refused = bool(self.errors) and not judge_errors(self.errors)
+        return f"{self.peak_bytes // MB}{' (refused)' * is_refused} | {self.seconds * 1000:.0f}"
 
 
 def is_chosen(options: argparse.Namespace, family: str, load: str) -> bool:
@@ -70,7 +67,11 @@ def spilling_log(options: argparse.Namespace) -> str:
 
 
 def repetitions(kind: Kind, size: int) -> int:
-    return {"small": size // 200, "bulk": size // BULK, "amplifying": 12, "pair": 2}[kind]
+    return {"small": size // 200, "bulk": size // BULK, "amplifying": 12, "removing": 1, "pair": 2}[kind]
+
+
+def ballast(family: Family) -> bytes:
+    return b"".join(encode(b"SET", b"%d" % key, b"b" * 64_000) for key in range(BALLAST * family.spills))
 
 
 def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> list[bytes]:
@@ -78,7 +79,8 @@ def expand(template: str, kind: Kind, size: int, blobs: dict[bytes, bytes]) -> l
 
     def fill(text: str, number: int) -> str:
         scattered = number * 7919 % size + 1
-        return text.format(i=number, j=number, r=scattered, d=scattered * 511, n=size, end=64 * size, bits=512 * size)
+        sizes = {"n": size, "tenth": size // 10, "end": 64 * size, "bits": 512 * size}
+        return text.format(i=number, j=number, r=scattered, d=scattered * 511, **sizes)
 
     def request(line: str, number: int) -> bytes:
         copies = range((number - 1) * BULK + 1, number * BULK + 1)
@@ -131,8 +133,7 @@ def longest_stretch(node: Node) -> tuple[float, str]:
 def reset_peaks(nodes: list[Node]) -> None:
     for node in nodes:
         ask(node.port, "CONFIG RESETSTAT")
-        with open(f"/proc/{node.process.pid}/clear_refs", "w") as peak:
-            peak.write("5")
+        node.reset_peak()
 
 
 def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cost:
@@ -140,13 +141,11 @@ def measure(nodes: list[Node], requests: list[bytes], is_pipelined: bool) -> Cos
     reset_peaks(nodes)
     before = nodes[0].cpu_seconds()
     errors = send(nodes[0].port, [b"".join(requests)] if is_pipelined else requests)
-    refused = [error for error in errors if error.startswith(("OOM", "EXECABORT"))]
     return Cost(
-        peak_bytes=max(node.status("VmHWM:") for node in nodes),
+        peak_bytes=max(node.peak_charge() for node in nodes),
         seconds=nodes[0].cpu_seconds() - before,
-        met_limit=bool(refused),
-        error=next((error for error in errors if error not in refused), ""),
-        stretch_seconds=max(longest_stretch(node)[0] for node in nodes),
+        errors=errors,
+        stretch=max(longest_stretch(node) for node in nodes),
     )
 
 
@@ -160,11 +159,11 @@ def recover(node: Node, other: Node) -> Cost:
         return all(own >= goal for own, goal in itertools.zip_longest(node.groups("applied"), applied, fillvalue=-1))
 
     wait_for(lambda: node.process.poll() is not None or has_caught_up(), 600)
-    if node.process.poll() is not None:
-        return Cost(0, 0, error="the node has ended")
-    peak_bytes, seconds = node.status("VmHWM:"), node.cpu_seconds()
+    if deaths := judge_deaths([node]):
+        return Cost(0, 0, deaths)
+    peak_bytes, seconds = node.peak_charge(), node.cpu_seconds()
     is_equal = wait_for(lambda: cli(node.port, "debug", "digest") == cli(other.port, "debug", "digest"), 30)
-    return Cost(peak_bytes, seconds, error="" if is_equal else "the replicas differ")
+    return Cost(peak_bytes, seconds, ["the replicas differ"] * (not is_equal))
 
 
 def start_nodes(launch: Launcher, options: argparse.Namespace, port: int, count: int, flags: list[str]) -> list[Node]:
@@ -194,10 +193,10 @@ def follow(standby: Node, source: Node) -> Cost:
     before, nodes = source.cpu_seconds(), (standby, source)
     catch_up(standby)
     return Cost(
-        peak_bytes=max(node.status("VmHWM:") for node in nodes),
+        peak_bytes=max(node.peak_charge() for node in nodes),
         seconds=source.cpu_seconds() - before,
-        stretch_seconds=max(longest_stretch(node)[0] for node in nodes),
-        error="" if becomes_equal(standby, source) else "the standby differs",
+        stretch=max(longest_stretch(node) for node in nodes),
+        errors=["the standby differs"] * (not becomes_equal(standby, source)),
     )
 
 
@@ -227,9 +226,9 @@ class Sweep:
             cap(leader)
             cap(follower)
             blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, b"LIBRARY": LIBRARY}
-            blobs[b"LARGE"] = b"l" * 16 * size
+            blobs |= {b"LARGE": b"l" * 16 * size, **SCRIPTS}
             fill = encode(b"FLUSHALL", b"SYNC") + b"".join(expand(family.setup, "bulk", size, blobs))
-            fill += b"".join(encode(b"SET", b"%d" % key, blobs[b"BLOCK"]) for key in range(BALLAST * family.spills))
+            fill += ballast(family)
             for node in (leader, peer):
                 send(node.port, [fill, encode(b"FUNCTION", b"LOAD", LIBRARY)])
             if any("PAYLOAD" in template for _, template in loads):
@@ -245,9 +244,16 @@ class Sweep:
                 if standby:
                     catch_up(standby)
                     reset_peaks([standby])
-                own, peers = (measure(group, requests, is_pipelined) for group in ([leader, follower], [peer]))
-                own.error = own.error or ("" if leader.groups("term") == term else "an election")
-                self.report(f"{label} | `{template}`", size, own, peers)
+                try:
+                    own = measure([leader, follower], requests, is_pipelined)
+                except OSError as error:
+                    deaths = judge_deaths([leader, follower], has_lost_connection=True)
+                    self.report(f"{label} | `{template}`", size, Cost(0, 0, [*deaths, str(error)]), None)
+                    return
+                # The data is far below the limits, so no documented limit applies to a removal.
+                own.errors += ["a removal was refused"] * (kind == "removing" and bool(own.errors))
+                own.errors += ["an election"] * (leader.groups("term") != term)
+                self.report(f"{label} | `{template}`", size, own, measure([peer], requests, is_pipelined))
                 if standby:
                     self.report(f"{label} | `{template}` to the standby", size, follow(standby, leader), None)
             leader.kill()
@@ -255,13 +261,11 @@ class Sweep:
             self.report(f"{label} | catching up", size, recover(absent, follower), None)
 
     def report(self, label: str, size: int, own: Cost, peer: Cost | None) -> None:
-        growth = own.seconds / max(self.at_first_size.setdefault(label, own).seconds, SECONDS_MIN)
-        found = [own.error] if own.error else []
-        found += [f"above {MEMORY_LIMIT // MB} MB"] * (own.peak_bytes > MEMORY_LIMIT)
-        found += [f"{growth:.0f} times the time"] * (peer is not None and growth > GROWTH_MAX)
-        found += [f"a stretch of {own.stretch_seconds * 1000:.0f} ms"] * (own.stretch_seconds > STRETCH_SECONDS_MAX)
+        found = judge_errors(own.errors) + judge_charge(own.peak_bytes, MEMORY_LIMIT) + judge_stretch(*own.stretch)
+        if peer:
+            found += judge_growth(own.seconds, self.at_first_size.setdefault(label, own).seconds)
         # Valkey refuses the commands that only Redis has.
-        peer_cells = peer.cells() if peer and not peer.error else "|"
+        peer_cells = peer.cells() if peer and not judge_errors(peer.errors) else "|"
         row = f"| {label} | {size} | {own.cells()} | {peer_cells} | {', '.join(found)} |"
         print(row, flush=True)
         self.findings += [row] * bool(found)
@@ -293,7 +297,7 @@ def main() -> None:
     if options.check:
         return
     sweep = Sweep(options, find("valkey-server", options.valkey_server).path)
-    print("| Family | Pipelined | Load | Size | Peak MB | CPU ms | Valkey's MB | Valkey's ms | Finding |")
+    print("| Family | Pipelined | Load | Size | Charge MB | CPU ms | Valkey's MB | Valkey's ms | Finding |")
     print("|---|---|---|--:|--:|--:|--:|--:|---|")
     for (name, family), is_pipelined, times in itertools.product(FAMILIES.items(), (True, False), (1, 10)):
         sweep.run(name, family, options.size * times, is_pipelined)

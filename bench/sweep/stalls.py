@@ -1,22 +1,26 @@
 """Runs every command that is not a write on large data, and looks for stalls and for memory out of proportion.
 
-Each family of reads.py runs on three nodes, at the leader and through a proxy. A load is a finding if it keeps a worker
-of the leader or the proxy for over 50 ms of processor time, if either takes more than three times the reply plus 32 MB,
-if its commands claim to be bounded by their requests and take long, or if it causes an election or an error. The exit
-status is 1 if anything is found. bench/sweep/run does the same for writes.
+Each family of reads.py runs on three nodes, at the leader and through a proxy, after it was timed on a tenth of the
+data. Loads are judged by rule.py. Most nodes have no memory limit here, so a load's limit is what the node had before,
+plus three times the reply and 32 MB. A load also fails if it causes an election, or if its commands claim to be bounded
+by their requests and take long. The exit status is 1 if anything is found. bench/sweep/run does the same for writes.
 """
 
 import argparse
+import math
 import re
 import socket
 import sys
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from harness.client import LOOPBACK, ask, cli, encode
 from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_on
 from harness.options import make_parser
+from harness.programs import find
 from harness.standby import becomes_equal
 
 from sweep.cases import FAMILIES
@@ -24,7 +28,7 @@ from sweep.main import (
     BULK,
     MEMORY_LIMIT,
     SPILLING,
-    STRETCH_SECONDS_MAX,
+    ballast,
     expand,
     is_chosen,
     leader_first,
@@ -36,11 +40,22 @@ from sweep.main import (
     start_standby,
 )
 from sweep.reads import NOT_SWEPT, READS, Reads
+from sweep.rule import (
+    HELD_TIMES_MAX,
+    STRETCH_SECONDS_MAX,
+    judge_charge,
+    judge_deaths,
+    judge_errors,
+    judge_growth,
+    judge_stretch,
+)
 
 REPLY_COPIES_MAX = 3
 SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 SETTLING_SECONDS = 1.5
+# With these commands a client asks the server to hold something.
+HOLDING = {"eval", "eval_ro", "watch", "subscribe", "psubscribe", "ssubscribe"}
 END = b"end of the load"
 FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2"]
 BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
@@ -49,7 +64,22 @@ BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
 @dataclass
 class Outcome:
     reply_bytes: int
-    error: str
+    errors: list[str]
+
+
+@dataclass
+class Cost:
+    outcome: Outcome
+    # The processor time of the first node. The other figures are the highest of all nodes.
+    seconds: float
+    stretch: tuple[float, str]
+    peak_bytes: int
+    added_bytes: int
+
+    def cells(self) -> str:
+        times = f"{self.stretch[0] * 1000:.0f} | {self.seconds * 1000:.0f}"
+        is_refused = bool(self.outcome.errors) and not judge_errors(self.outcome.errors)
+        return f"{times} | {self.outcome.reply_bytes // MB}{' (refused)' * is_refused} | {self.added_bytes // MB}"
 
 
 def work_by_command(port: int) -> dict[str, str]:
@@ -72,6 +102,11 @@ def commands_without_a_load(options: argparse.Namespace) -> set[str]:
     return {name for name in known if not name.endswith("|help")} - writes - swept - NOT_SWEPT - {"config|resetstat"}
 
 
+def requests_of(line: str, size: int) -> list[bytes]:
+    """One for the leader and one for the proxy. Each has its own repetition, so that a load can name something new."""
+    return expand(line.removeprefix("!"), "pair", size, BLOBS)
+
+
 def run_load(port: int, request: bytes) -> Outcome:
     """Counts the reply without keeping it. Only errors near its ends are seen, which is where a refusal is."""
     with socket.create_connection((LOOPBACK, port), timeout=600) as connection:
@@ -80,11 +115,10 @@ def run_load(port: int, request: bytes) -> Outcome:
         count, head, tail = 0, b"\n", b""
         while not tail.endswith(END + b"\r\n"):
             if not (more := connection.recv(MB)):
-                return Outcome(count, "the connection was closed")
+                return Outcome(count, ["the connection was closed"])
             count, head, tail = count + len(more), head + more[: 4096 - len(head)], (tail + more[-4096:])[-4096:]
         sender.join()
-    error = re.search(rb"\n-([A-Z][ -~]*)\r", head + tail)
-    return Outcome(count, error[1].decode() if error else "")
+    return Outcome(count, [error.decode() for error in re.findall(rb"\n-([A-Z][ -~]*)\r", head + tail)])
 
 
 def start_proxy(launch: Launcher, options: argparse.Namespace, leader: Node) -> Node:
@@ -95,77 +129,126 @@ def start_proxy(launch: Launcher, options: argparse.Namespace, leader: Node) -> 
     return proxy
 
 
-def measure(line: str, request: bytes, nodes: list[Node], work: dict[str, str]) -> tuple[str, list[str]]:
-    """Sends the request to the last node. Returns the cells of its row, and its findings."""
+def measure(nodes: list[Node], run: Callable[[], Outcome]) -> Cost:
     for node in nodes:
         ask(node.port, "MEMORY PURGE")
     time.sleep(SETTLING_SECONDS)
     reset_peaks(nodes)
-    term, resident, began = nodes[0].groups("term"), [node.resident() for node in nodes], nodes[0].cpu_seconds()
-    outcome = run_load(nodes[-1].port, request)
-    seconds, (stretch, command) = nodes[0].cpu_seconds() - began, max(longest_stretch(node) for node in nodes)
-    peak_bytes = max(node.status("VmHWM:") - before for node, before in zip(nodes, resident, strict=True))
-    is_bounded = outcome.reply_bytes < MB and all(work[name] == "request" for name in commands_in(line, work))
-    found = [outcome.error] * bool(outcome.error and not line.startswith("!"))
-    found += [f"a stretch in {command or 'the background'}"] * (stretch > STRETCH_SECONDS_MAX)
-    found += ["memory"] * (peak_bytes > REPLY_COPIES_MAX * outcome.reply_bytes + SPARE_BYTES)
-    found += ["not bounded by its request"] * (is_bounded and seconds > STRETCH_SECONDS_MAX)
-    found += ["an election"] * (nodes[0].groups("term") != term)
-    return f"{stretch * 1000:.0f} | {seconds * 1000:.0f} | {outcome.reply_bytes // MB} | {peak_bytes // MB}", found
+    charges, began = [node.charge() for node in nodes], nodes[0].cpu_seconds()
+    outcome = run()
+    seconds, peaks = nodes[0].cpu_seconds() - began, [node.peak_charge() for node in nodes]
+    added_bytes = max(peak - before for peak, before in zip(peaks, charges, strict=True))
+    return Cost(outcome, seconds, max(longest_stretch(node) for node in nodes), max(peaks), added_bytes)
 
 
-def copy_out(launch: Launcher, options: argparse.Namespace, leader: Node, flags: list[str]) -> tuple[str, list[str]]:
-    """Like `measure`, for the first copy of a standby."""
-    ask(leader.port, "MEMORY PURGE")
-    time.sleep(SETTLING_SECONDS)
-    reset_peaks([leader])
-    term, resident, began = leader.groups("term"), leader.resident(), leader.cpu_seconds()
-    standby = start_standby(launch, options, [leader], flags)
-    seconds, peak_bytes = leader.cpu_seconds() - began, leader.status("VmHWM:") - resident
-    stretch, command = max(longest_stretch(node) for node in (leader, standby))
-    found = [f"a stretch in {command or 'the background'}"] * (stretch > STRETCH_SECONDS_MAX)
-    found += ["memory"] * (peak_bytes > SPARE_BYTES)
-    found += ["an election"] * (leader.groups("term") != term)
-    found += ["the standby differs"] * (not becomes_equal(standby, leader))
-    return f"{stretch * 1000:.0f} | {seconds * 1000:.0f} | | {peak_bytes // MB}", found
+class Sweep:
+    """The chosen loads of one family."""
 
+    def __init__(self, name: str, reads: Reads, options: argparse.Namespace, valkey_server: str) -> None:
+        self.name, self.reads, self.options, self.valkey_server = name, reads, options, valkey_server
+        self.lines = [line for line in reads.lines() if is_chosen(options, name, line)]
+        self.size = max(options.size // reads.size_divisor, BULK)
+        self.spills = name in FAMILIES and FAMILIES[name].spills
+        limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * self.spills
+        self.flags = [*FLAGS, *limits, "--log-bytes-max", spilling_log(options)]
+        self.findings: list[str] = []
 
-def fill(port: int, name: str, size: int) -> None:
-    reads = READS[name]
-    setup = [encode(*reads.once.encode().split())] * bool(reads.once)
-    if errors := send(port, setup + expand(reads.setup or FAMILIES[name].setup, "bulk", size, BLOBS)):
-        sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
+    def run(self) -> list[str]:
+        if not self.lines:
+            return []
+        seconds_for_a_tenth = self.time_a_tenth()
+        with launcher() as launch:
+            nodes = self.start(launch, self.size)
+            leader = nodes[0]
+            proxy, work = start_proxy(launch, self.options, leader), work_by_command(leader.port)
+            for line in self.lines:
+                ways = zip(("leader", "proxy"), ([leader], [leader, proxy]), requests_of(line, self.size), strict=True)
+                for way, watched, request in ways:
+                    label, term = f"`{line}` | {way}", leader.groups("term")
+                    try:
+                        cost = measure(watched, partial(run_load, watched[-1].port, request))
+                    except OSError as error:
+                        deaths = judge_deaths([*nodes, proxy], has_lost_connection=True)
+                        self.report(label, None, deaths or [str(error)])
+                        return self.findings
+                    found = judge_deaths(nodes) + self.judge(line, request, cost, work)
+                    found += judge_growth(cost.seconds, seconds_for_a_tenth[line]) * (way == "leader")
+                    self.report(label, cost, found + ["an election"] * (leader.groups("term") != term))
+            if self.options.standby:
+                self.copy_out(launch, nodes)
+        return self.findings
 
+    def start(self, launch: Launcher, size: int) -> list[Node]:
+        """The leader comes first."""
+        nodes = start_nodes(launch, self.options, self.options.port, self.options.nodes, self.flags)
+        self.fill(nodes[0].port, size)
+        return leader_first(nodes)
 
-def run_family(name: str, reads: Reads, options: argparse.Namespace) -> list[str]:
-    lines = [line for line in reads.lines() if is_chosen(options, name, line)]
-    if not lines:
-        return []
-    size, findings = max(options.size // reads.size_divisor, BULK), []
-    with launcher() as launch:
-        limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * (name in FAMILIES and FAMILIES[name].spills)
-        limits += ["--log-bytes-max", spilling_log(options)]
-        nodes = start_nodes(launch, options, options.port, options.nodes, FLAGS + limits)
-        fill(nodes[0].port, name, size)
-        leader = leader_first(nodes)[0]
-        proxy, work = start_proxy(launch, options, leader), work_by_command(leader.port)
-        for line in lines:
-            # Each way has its own repetition, so that a load can name something new.
-            requests = expand(line.removeprefix("!"), "pair", size, BLOBS)
-            for way, watched, request in zip(("leader", "proxy"), ([leader], [leader, proxy]), requests, strict=True):
-                cells, found = measure(line, request, watched, work)
-                row = f"| {name} | `{line}` | {way} | {cells} | {', '.join(found)} |"
-                print(row, flush=True)
-                findings += [row] * bool(found)
-        if options.standby:
-            cells, found = copy_out(launch, options, leader, FLAGS + limits)
-            print(row := f"| {name} | a standby's copy | leader | {cells} | {', '.join(found)} |", flush=True)
-            findings += [row] * bool(found)
-    return findings
+    def fill(self, port: int, size: int) -> None:
+        setup = [encode(*self.reads.once.encode().split())] * bool(self.reads.once)
+        setup += expand(self.reads.setup or FAMILIES[self.name].setup, "bulk", size, BLOBS)
+        if self.spills and size < self.size:
+            setup.append(ballast(FAMILIES[self.name]))
+        if errors := send(port, setup):
+            sys.exit(f"sweep: cannot set up {self.name}: {errors[0]}")
+
+    def time_a_tenth(self) -> dict[str, float]:
+        """The leader's processor time for each load."""
+        size, seconds = math.ceil(self.size / 10 / BULK) * BULK, {}
+        with launcher() as launch:
+            leader = self.start(launch, size)[0]
+            time.sleep(SETTLING_SECONDS)
+            for line in self.lines:
+                request, began = requests_of(line, size)[0], leader.cpu_seconds()
+                run_load(leader.port, request)
+                seconds[line] = leader.cpu_seconds() - began
+        return seconds
+
+    def judge(self, line: str, request: bytes, cost: Cost, work: dict[str, str]) -> list[str]:
+        commands, reply_bytes = commands_in(line, work), cost.outcome.reply_bytes
+        added_bytes_max = REPLY_COPIES_MAX * reply_bytes + SPARE_BYTES
+        if commands & HOLDING and cost.added_bytes > added_bytes_max:
+            added_bytes_max = max(added_bytes_max, HELD_TIMES_MAX * self.added_bytes_in_valkey(request))
+        is_bounded = reply_bytes < MB and all(work[name] == "request" for name in commands)
+        found = judge_errors(cost.outcome.errors) * (not line.startswith("!"))
+        found += judge_stretch(*cost.stretch) + judge_charge(cost.added_bytes, added_bytes_max)
+        found += judge_charge(cost.peak_bytes, MEMORY_LIMIT) * self.spills
+        return found + ["not bounded by its request"] * (is_bounded and cost.seconds > STRETCH_SECONDS_MAX)
+
+    def added_bytes_in_valkey(self, request: bytes) -> int:
+        """A new server has no free pages from an earlier load, which would hide a part of this load's memory."""
+        with launcher() as launch:
+            valkey = launch.valkey(self.valkey_server, self.options.port + 5)
+            self.fill(valkey.port, self.size)
+            cost = measure([valkey], partial(run_load, valkey.port, request))
+        self.report("the next load | Valkey", cost, [])
+        return cost.added_bytes
+
+    def copy_out(self, launch: Launcher, nodes: list[Node]) -> None:
+        """Judges the first copy of a standby."""
+        leader, term, standbys = nodes[0], nodes[0].groups("term"), []
+
+        def attach() -> Outcome:
+            standbys.append(start_standby(launch, self.options, [leader], self.flags))
+            return Outcome(0, [])
+
+        cost = measure([leader], attach)
+        cost.stretch = max(cost.stretch, longest_stretch(standbys[0]))
+        found = judge_deaths(nodes) + judge_stretch(*cost.stretch) + judge_charge(cost.added_bytes, SPARE_BYTES)
+        found += judge_charge(max(cost.peak_bytes, standbys[0].peak_charge()), MEMORY_LIMIT) * self.spills
+        found += ["an election"] * (leader.groups("term") != term)
+        found += ["the standby differs"] * (not becomes_equal(standbys[0], leader))
+        self.report("a standby's copy | leader", cost, found)
+
+    def report(self, label: str, cost: Cost | None, found: list[str]) -> None:
+        row = f"| {self.name} | {label} | {cost.cells() if cost else '| | |'} | {', '.join(found)} |"
+        print(row, flush=True)
+        self.findings += [row] * bool(found)
 
 
 def main() -> None:
     parser = make_parser(__doc__, port=7601)
+    parser.add_argument("--valkey-server", metavar="BINARY", help="[the one on PATH]")
     parser.add_argument("--size", type=int, default=1_000_000, help="elements or keys, in whole thousands [1000000]")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3, help="servers [3]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and line match")
@@ -179,9 +262,10 @@ def main() -> None:
         sys.exit(f"sweep: bench/sweep/reads.py has no load for {', '.join(sorted(missing))}")
     if options.check:
         return
+    valkey_server = find("valkey-server", options.valkey_server).path
     print("| Family | Load | At | Stretch ms | Leader's CPU ms | Reply MB | Added MB | Finding |")
     print("|---|---|---|--:|--:|--:|--:|---|")
-    findings = [row for name, reads in READS.items() for row in run_family(name, reads, options)]
+    findings = [row for name, reads in READS.items() for row in Sweep(name, reads, options, valkey_server).run()]
     print(f"\nFindings: {len(findings)}", *findings, sep="\n")
     sys.exit(bool(findings))
 
