@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn stats_are_one_whole_reply_with_and_without_keys() {
-        for (keys, pairs) in [(0, 45), (10, 46)] {
+        for (keys, pairs) in [(0, 46), (10, 47)] {
             let mut reply = Reply::new(Protocol::Resp2);
             stats(&figures(keys, keys * 100), &mut reply);
             let bytes = reply.take().freeze();
