@@ -1,12 +1,13 @@
 //! The soak: the values of a full cluster drift from 100 B to 100 KB and back, while events disturb it.
 //!
 //! The short form has each event once, and replaces a part of the data at every size. The long form has each event
-//! three times, and replaces all of the data.
+//! three times, and replaces all of the data. Both trim each data type once.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::events::Event;
 use super::load::{Policy, VALUE_BYTES_MAX};
+use super::removals::DATA_TYPES;
 use super::site::{FILL_BYTES, NODE_COUNT, Site, variable};
 use crate::harness::length::ByLength;
 use crate::harness::random::Random;
@@ -53,6 +54,7 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
     site.load.shared.is_mixed.store(true, Relaxed);
 
     let mut events = events.repeat(EVENT_ROUNDS.get());
+    events.extend(DATA_TYPES.iter().map(Event::Removals));
     for (phase, value_bytes) in VALUE_BYTES.into_iter().enumerate() {
         let bytes = site.limit_bytes * WRITTEN_PERCENT.get() / 100;
         let end = site.load.written_bytes() + bytes.min(SETS_PER_SIZE_MAX.get().saturating_mul(value_bytes as u64));

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use super::load::{Policy, VALUE_BYTES_MAX, is_oom};
+use super::removals::DataType;
 use super::site::Site;
 use crate::harness::every_type::SCHEMA;
 use crate::harness::host::VIOLATION;
@@ -37,6 +38,8 @@ pub enum Event {
     Refill,
     /// Needs `--spread cache:`, so it is not in [`Self::ALL`].
     SplitTransactions,
+    /// One for each of `DATA_TYPES`. They write much, so they are not in [`Self::ALL`], which is repeated.
+    Removals(&'static DataType),
 }
 
 impl Event {
@@ -62,6 +65,7 @@ impl Event {
                 print_outcome(&site.cluster.nodes[node], &["EVAL", script, "1", "script", &count]);
             }
             Self::SplitTransactions => send_split_transactions(site, node),
+            Self::Removals(data_type) => data_type.trim(site, node, random),
             Self::IndexBuild => build_an_index(site, node, random),
             Self::StalledReaders => stall_readers(site),
             Self::Backup => back_up(site, |_| ()),
@@ -111,7 +115,7 @@ fn print_outcome(node: &Node, words: &[&str]) {
 }
 
 /// Repeats the requests that fail. Under `noeviction` the writers make room, since their smaller writes would always win.
-fn store(site: &mut Site, mut requests: Vec<Vec<u8>>) {
+pub fn store(site: &mut Site, mut requests: Vec<Vec<u8>>) {
     site.wait("the event's data is stored", |site| {
         let replies = exchange(&mut connect(site.proxy()), &requests);
         let refused = requests.iter().zip(&replies).filter(|(_, reply)| is_oom(reply));

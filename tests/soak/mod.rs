@@ -2,6 +2,7 @@
 //!
 //! `drift` is the soak itself, and `cases` has short loads of one kind each. Both run a `site` of limited nodes under a
 //! `load`. A seed repeats the requests and the order of the `events`, but not the operating system's timing.
+//! The events of `removals` delete and trim in bulk.
 //!
 //! | Variable | Sets |
 //! |---|---|
@@ -19,5 +20,6 @@ mod drift;
 mod events;
 mod load;
 mod recorder;
+mod removals;
 mod site;
 mod spilling;
