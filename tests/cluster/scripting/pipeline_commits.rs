@@ -89,6 +89,18 @@ fn any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
 
 #[test]
 #[ignore = "long"]
+fn appends_to_short_strings_of_a_large_document_share_their_commits() {
+    let cluster = Cluster::start(1, &["--memory-limit", "96mb"]);
+    let client = &mut cluster.nodes[0].connect();
+    let strings = format!(" \"{}\"", "s".repeat(400)).repeat(300);
+    assert_eq!(say(client, "JSON.SET k $ []"), "OK");
+    (0..100).for_each(|_| drop(say(client, &format!("JSON.ARRAPPEND k ${strings}"))));
+    assert_eq!(say(client, "JSON.ARRLEN k $"), "30000");
+    check_entries(&cluster, client, "JSON.STRAPPEND k $[#] \"more\"", 3);
+}
+
+#[test]
+#[ignore = "long"]
 fn any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3"]);
     assert_eq!(cluster.nodes[0].ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "counting");

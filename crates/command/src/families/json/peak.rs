@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::Tree;
 use kvorum_keyspace::types::json::{
     CHILD_TEXT_BYTES_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Footprint, Kind, Node, STORED_PER_TEXT_BYTE,
 };
@@ -162,7 +163,12 @@ fn cost_of((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &m
         }
         Precision::Exact { .. } | Precision::Quick => {
             let value_count = if noted.is_replaced { document_bytes } else { stored_bytes } / 2 + noted.added.len;
-            Found::guess(path, Size { bytes: document_bytes, len: value_count }, edit, value)
+            let mut found = Found::guess(path, Size { bytes: document_bytes, len: value_count }, edit, value);
+            // § A string lies within one element of a tree, or in a root that is shorter than any write's slack.
+            if edit == Edit::Lengthen && !may_search(path) {
+                found.copied_bytes = found.copied_bytes.min(Tree::any_element_bytes_max() as u64 + noted.added.bytes);
+            }
+            found
         }
     };
     // Without a match, the path may name a new member or a new document.
