@@ -290,6 +290,8 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "JSON.ARRAPPEND @o $[*].l|$[0].l *50(1)",
             "JSON.ARRINSERT @a $ 0 *30000(1)",
             "JSON.STRAPPEND @t|@o $..s|$[\"s\",\"s\",\"s\"] \"~60\"",
+            "JSON.STRAPPEND @t $.s|$.l[0] \"~60\"",
+            "JSON.SET @new $ \"~4000000\" ; JSON.STRAPPEND @new $ \"~60\"",
             "JSON.ARRPOP @t|@o $..l",
             "JSON.ARRTRIM @o $[*].l 0 1",
             "JSON.DEL|JSON.FORGET|JSON.CLEAR @a|@o $[*]",
