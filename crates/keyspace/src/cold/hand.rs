@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use kvorum_runtime::clock::Timestamp;
 
+use crate::cold::place::Place;
 use crate::cold::sizes::ColdSize;
 use crate::cold::swap::Picked;
 use crate::locked::LOCK_POLL;
@@ -53,8 +54,7 @@ impl Keyspace {
     /// The next stubs in segments that are being emptied, and whether the hand has reached the end.
     #[doc(hidden)]
     pub fn stubs_to_compact(&self, bytes: usize) -> (Vec<Picked>, bool) {
-        let is_wanted =
-            |record: &Record| record.place().is_some_and(|place| place.segment.usage().is_emptying.load(Relaxed));
+        let is_wanted = |record: &Record| record.place().is_some_and(Place::is_emptying);
         let mut search = Search::new(bytes, |size| size.keys > 0, &is_wanted);
         let is_round = self.turn(&mut self.context.cold.hands.lock().compacting, &mut search);
         (search.found, is_round)

@@ -47,6 +47,11 @@ impl Place {
         self.offset as usize..(self.offset + self.len) as usize
     }
 
+    /// Whether compaction is moving the segment's strings to another.
+    pub(crate) fn is_emptying(&self) -> bool {
+        self.segment.usage().is_emptying.load(Relaxed)
+    }
+
     /// Orders places by segment, and then by offset.
     pub(super) fn address(&self) -> (usize, u32) {
         (Arc::as_ptr(&self.segment).addr(), self.offset)

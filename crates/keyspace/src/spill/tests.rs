@@ -240,6 +240,44 @@ fn ci_snapshots_and_moves_copy_cold_strings_and_leave_them_cold() {
     assert!(source.keyspace.has_stubs());
 }
 
+/// Takes a snapshot of cold strings that are replaced, deleted and at last flushed meanwhile, and checks its content.
+/// Returns whether the keys came in the order of the spill files.
+fn captures_in_order(before: impl FnOnce(&mut SegmentWriter)) -> bool {
+    const KEY_COUNT: usize = 3000;
+    let (mut source, loaded, key) = (Site::new(), Site::new(), |number: usize| format!("{{t}}{number}").into_bytes());
+    source.writer.segment_bytes = 6 << 20;
+    (0..KEY_COUNT).for_each(|number| source.set(&key(number), format!("{number:01000}").as_bytes()));
+    source.spill_all();
+    // The rest of their segment is dead space.
+    (0..4).for_each(|_| drop(source.writer.append(&[Value::Slice(&vec![1; SPILLED_BYTES_MAX])])));
+    before(&mut source.writer);
+    let (digest, mut numbers, mut hashes, mut piece) = (source.keyspace.digest(), 0..KEY_COUNT, Vec::new(), Vec::new());
+    for mut export in source.keyspace.begin_snapshot_of_now() {
+        hashes.extend(export.records().map(|(_, record)| record.hash));
+        while export.encode_into(&mut piece) {
+            loaded.keyspace.import(&std::mem::take(&mut piece)).unwrap();
+        }
+        source.position.index += 1;
+        let _ = source.keyspace.apply(key_slot(), source.position, |bucket| {
+            for number in numbers.by_ref().take(600) {
+                match number {
+                    2900.. => bucket.clear(),
+                    _ if number.is_multiple_of(2) => bucket.insert(&key(number), Value::Slice(b"new"), None),
+                    _ => _ = bucket.remove(&key(number), NOW),
+                }
+            }
+        });
+    }
+    assert_eq!((hashes.len(), loaded.keyspace.digest()), (KEY_COUNT, digest));
+    hashes.is_sorted()
+}
+
+#[test]
+fn a_snapshot_reads_replaced_cold_strings_with_their_neighbours_unless_compaction_waits_for_them() {
+    assert!(captures_in_order(|_| ()));
+    assert!(!captures_in_order(|writer| assert!(writer.choose_sparse())));
+}
+
 #[test]
 fn random_overwrites_of_a_full_disk_stay_within_its_space() {
     let (mut site, mut dice, value) = (Site::new(), Dice::new(1), [7; 16 << 10]);

@@ -4,11 +4,13 @@
 //! read in steps behind a hash cursor, since an export of the whole would make writers copy all of it. Before a writer
 //! first changes a hash at or above the cursor, it saves the records with that hash, possibly none, and the cursor
 //! later skips that hash. Pieces may be imported in any order, so saved records are written out, and freed, ahead of
-//! the rest.
+//! the rest. Only stubs wait for the cursor (`capture/saved_stubs.rs`).
 //!
 //! § Replay skips an op by its buckets' positions. An op whose effect on one bucket depends on another cannot be
 //! replayed if the snapshot has one of them from before it and the other from after it. So if a snapshot has begun any
 //! bucket of such an op, it begins the others before the op changes them.
+
+mod saved_stubs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -19,6 +21,7 @@ use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 
+use self::saved_stubs::SavedStubs;
 use crate::storage::{Bucket, Record, SCANNED, SubTable};
 use crate::store::Keyspace;
 use crate::terms::{Position, SlotState};
@@ -52,6 +55,7 @@ struct Progress {
     scans: BTreeMap<(KeySlot, u8), Scan>,
     saved: VecDeque<(Origin, Record)>,
     saved_bytes: usize,
+    stubs: SavedStubs,
     /// The sum of the scans' `table_bytes`.
     table_bytes: u64,
     /// Apply waits for a saved record to be released, so the saved records come next however few they are.
@@ -92,7 +96,7 @@ impl Keyspace {
     pub fn begin_snapshot(&self) -> SnapshotCapture<'_> {
         let mut builds = self.context.captures.0.lock();
         let id = builds.last_key_value().map_or(0, |(id, _)| id + 1);
-        builds.insert(id, Progress::default());
+        builds.insert(id, Progress { stubs: SavedStubs::new(self.cold_size().keys), ..Progress::default() });
         SnapshotCapture { keyspace: self, id }
     }
 
@@ -164,13 +168,14 @@ impl Bucket {
     #[cold]
     pub(crate) fn save_records(&self, hash: u32) {
         let mut is_scanned = false;
-        for Progress { scans, saved, saved_bytes, .. } in self.context.captures.0.lock().values_mut() {
+        for Progress { scans, saved, saved_bytes, stubs, .. } in self.context.captures.0.lock().values_mut() {
             let Some(scan) = scans.get_mut(&(self.key_slot, self.database)).filter(|scan| scan.tables.is_none()) else {
                 continue;
             };
             is_scanned = true;
             if hash >= scan.cursor && scan.changed.insert(hash) {
-                for record in self.records_with(hash) {
+                let key = (self.key_slot, self.database);
+                for record in self.records_with(hash).iter().filter(|record| !stubs.try_keep(key, record)) {
                     *saved_bytes += record.memory_bytes();
                     saved.push_back((scan.origin, record.clone()));
                 }
@@ -206,7 +211,7 @@ impl SnapshotCapture<'_> {
     /// An upper bound on the memory that only this capture keeps alive.
     #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
-        self.progress(|progress| progress.saved_bytes as u64 + progress.table_bytes)
+        self.progress(|progress| (progress.saved_bytes + progress.stubs.bytes) as u64 + progress.table_bytes)
     }
 
     #[doc(hidden)]
@@ -239,22 +244,30 @@ impl SnapshotCapture<'_> {
     }
 
     fn advance(&self, key: (KeySlot, u8)) -> BucketExport {
-        let Step { origin, records, changed } = self.keyspace.read(key.0, |bucket| {
+        let (Step { origin, records, changed }, mut stubs) = self.keyspace.read(key.0, |bucket| {
             self.progress(|progress| {
                 let (step, is_done) = progress.scans.get_mut(&key).expect("only this call ends a scan").step(bucket);
                 if is_done {
                     progress.table_bytes -= progress.scans.remove(&key).map_or(0, |scan| scan.table_bytes);
                 }
-                step
+                let stubs = progress.stubs.take_passed(key, &step.changed);
+                for (scan, stub) in progress.stubs.take_obstacles() {
+                    progress.saved_bytes += stub.memory_bytes();
+                    progress.saved.push_back((progress.scans[&scan].origin, stub));
+                }
+                (step, stubs)
             })
         });
-        let table = records.map(|(table, range)| {
-            if changed.is_empty() && range.len() == table.len() {
-                return table;
+        let table = match records {
+            Some((table, range)) if changed.is_empty() && range.len() == table.len() => Some(table),
+            None if stubs.is_empty() => None,
+            Some(_) | None => {
+                let passed = records.iter().flat_map(|(table, range)| &table.records()[range.clone()]);
+                stubs.extend(passed.filter(|record| !changed.contains(&record.hash)).cloned());
+                stubs.sort_by_key(|record| record.hash);
+                Some(Arc::new(SubTable::of_records(stubs)))
             }
-            let unchanged = table.records()[range].iter().filter(|record| !changed.contains(&record.hash));
-            Arc::new(SubTable::of_records(unchanged.cloned().collect()))
-        });
+        };
         self.export(origin, table)
     }
 }
