@@ -84,14 +84,13 @@ pub use scan::ScanCursor;
 pub use scratch::{MergedKeys, NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
 pub use storage::{
-    Bucket, DATABASE_COUNT, ExportHolder, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, Signature, SubTable,
-    WrongType,
+    Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, Signature, SubTable, WrongType,
 };
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
 pub use terms::{Applied, Key, KeyAddress, Marking, Position, SlotState, Time, Value};
 
 pub use kvorum_runtime::hash_secret::HashSecret;
 pub use transfer::{
-    BucketExport, Delta, Encoded, Image, ImageKey, ImportError, ParkedCapture, ReadAhead, SnapshotCapture,
+    BucketExport, Delta, Encoded, Image, ImageKey, ImportError, ParkedCapture, ReadAhead, SnapshotCapture, Unsent,
 };
 pub use tree::{Elements, Tree};

@@ -11,7 +11,7 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::hash_secret::HashSecret;
 use parking_lot::RwLock;
 
-use crate::storage::{Bucket, Context, DATABASE_COUNT, ExportHolder, Size, WarmStep, prefetch};
+use crate::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
 use crate::terms::{Applied, Position, SlotState};
 use crate::types::time_series::TimeSeries;
 
@@ -303,14 +303,6 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn moving_bytes(&self) -> u64 {
         count_of(&self.moving_bytes)
-    }
-
-    /// Tells `holder` of each sub-table that a writer copies, for as long as the holder lives.
-    #[doc(hidden)]
-    pub fn watch_copies(&self, holder: std::sync::Weak<dyn ExportHolder>) {
-        let mut holders = self.context.export_holders.lock();
-        holders.retain(|other| other.strong_count() > 0);
-        holders.push(holder);
     }
 
     /// The memory that a write may spend on a copy which only shortens the time under a lock. § It differs between

@@ -1,6 +1,6 @@
 //! Who else holds a value, so that a write to it has to copy. `group/state_machine/copies.rs` waits for them.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use crate::storage::Record;
 use crate::store::Keyspace;
@@ -12,17 +12,16 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn has_old_versions(&self) -> bool {
         !self.context.captures.is_empty()
-            || self.context.export_holders.lock().iter().any(|holder| holder.strong_count() > 0)
+            || !self.context.backlogs.is_empty()
             || self.has_much_garbage()
     }
 
-    /// Has each capture pass the value on as soon as it can, and ends a move that holds it. § No op may be applied
+    /// Has each capture pass the value on as soon as it can, and a move send it anew, instead of its changes. § No op may be applied
     /// during this call.
     #[doc(hidden)]
     pub fn ask_to_release(&self, KeyAddress { key_slot, database, hash }: KeyAddress) {
         self.read(key_slot, |outer| self.context.captures.save_now(outer, database, hash));
-        let holders: Vec<_> = self.context.export_holders.lock().iter().filter_map(Weak::upgrade).collect();
-        holders.iter().for_each(|holder| holder.release(key_slot));
+        self.context.backlogs.release(key_slot, database, hash);
     }
 
     /// How much of the value another version shares now. This visits each node that is not shared.
@@ -38,11 +37,11 @@ impl Keyspace {
         shared.unwrap_or(0) as u64
     }
 
-    /// What writers have copied of shared sub-tables since the process started.
+    /// What this thread has copied of shared sub-tables, in any keyspace.
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn copied_table_bytes(&self) -> u64 {
-        self.context.copied_table_bytes.load(std::sync::atomic::Ordering::Relaxed)
+        crate::storage::COPIED_TABLE_BYTES.get()
     }
 }
 

@@ -1,9 +1,12 @@
-//! Moves of one very large slot between two groups of a full node.
+//! Moves of one very large slot, whose source is full.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::full_node_clients::{WAIT, call, connect, fill, info};
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::moves::place;
-use crate::harness::{Cluster, Connection, eventually};
+use crate::harness::requests::say;
+use crate::harness::{Cluster, Connection, eventually, holds_within};
 
 /// Stores keys of one slot, which do not expire.
 fn start(flags: &[&str], key_count: usize, value_bytes: usize) -> Cluster {
@@ -60,14 +63,40 @@ fn a_cache_evicts_for_an_arriving_slot() {
 
 #[test]
 #[ignore = "long"]
-fn one_write_to_all_tables_of_a_moving_slot_ends_the_attempt_instead_of_the_node() {
-    let mut cluster = start(&["--maxmemory-policy", "volatile-lru", "--move-rate-max", "1mb"], 280_000, 200);
-    begin_move(&cluster);
-    let node = &mut cluster.nodes[0];
-    let is_sent = |line: &str| line.starts_with("kvorum_moved_bytes_total") && !line.ends_with(" 0");
-    eventually(WAIT, || node.log(), || node.ask_http("/metrics").lines().any(is_sent));
-    fill(node);
-    store(&mut connect(node), (0..280_000).step_by(100), 200);
-    eventually(WAIT, || node.log(), || node.log().contains("a slot cannot be moved now"));
-    check_within_limit(node);
+fn a_slot_that_is_written_all_over_leaves_a_full_node() {
+    const KEY_COUNT: usize = 160_000;
+    let flags = ["--cluster-enabled", "no", "--storage", "memory", "--groups", "2", "--replicas", "1"];
+    let mut cluster = start_limited(2, 128, &[&flags[..], &["--park-ms-max", "30000"]].concat());
+    let source = cluster.leader_of("{t}");
+    cluster.nodes.swap(0, source);
+    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
+    (0..KEY_COUNT).step_by(200).for_each(|first| store(client, first..first + 200, 200));
+    let group_of = |key: &str| place(&cluster, 0, key).expect("the key has a slot").1;
+    let tag = (0..).map(|number| format!("{{{number}}}")).find(|tag| group_of(tag) == group_of("{t}")).unwrap();
+    assert!((0..2000).any(|number| call(client, &["SET", &format!("{tag}{number}"), &value]) != "OK"));
+    // Each round writes to nearly all sub-tables of the slot, which a full store allows.
+    let keys = |round: usize| (round % 400..KEY_COUNT).step_by(400).map(|number| format!("{{t}}{number}"));
+    let expiry = |round: usize| (4_000_000_000 + round).to_string();
+    let is_done = AtomicBool::new(false);
+    let (is_moved, round_count) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let write = |round: &usize| {
+                let requests: Vec<_> = keys(*round).map(|key| format!("EXPIREAT {key} {}", expiry(*round))).collect();
+                assert!(say(client, &requests.join(" ; ")).split(" ; ").all(|reply| reply == "1"));
+                std::thread::sleep(std::time::Duration::from_millis(50));
+            };
+            (0..).take_while(|_| !is_done.load(Relaxed)).inspect(write).count()
+        });
+        let target = begin_move(&cluster);
+        let has_failed = || cluster.nodes[0].log().contains("a slot cannot be moved now");
+        let is_moved = holds_within(WAIT, || has_failed() || group_of("{t}") == target) && !has_failed();
+        is_done.store(true, Relaxed);
+        (is_moved, writer.join().expect("all writes succeed"))
+    });
+    assert!(is_moved, "{}", cluster.nodes[0].log());
+    for round in round_count.saturating_sub(400)..round_count {
+        let requests: Vec<_> = keys(round).map(|key| format!("EXPIRETIME {key}")).collect();
+        assert!(say(client, &requests.join(" ; ")).split(" ; ").all(|reply| reply == expiry(round)), "round {round}");
+    }
+    cluster.nodes.iter_mut().for_each(check_within_limit);
 }

@@ -12,7 +12,6 @@
 mod absence;
 mod balance;
 mod driver;
-mod exports;
 mod leaders;
 mod lost_groups;
 mod moves;

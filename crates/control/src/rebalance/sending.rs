@@ -1,19 +1,17 @@
 //! Sends one slot to the leader of its target group. The first pass sends all the data, later passes send what has
-//! changed, and the last pass runs after the slot is frozen.
+//! changed, and the last pass runs after the slot is frozen. `keyspace/transfer/unsent.rs` knows what is left to send.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_group::{Attempt, Group, Held, MoveOp, checksum_of};
-use kvorum_keyspace::{Delta, Encoded, Fetch, Urgency};
+use kvorum_keyspace::{Delta, Encoded, Fetch, Unsent, Urgency};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::failpoints;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{Ledger, Patience};
+use kvorum_runtime::ledger::{Ledger, Patience, TransferGrant, signed};
 use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
 
-use crate::rebalance::exports::Exports;
 use crate::replication::{CallMoveError, MoveAnswer, PART_BYTES, Replication, STEP_WAIT_MAX};
 
 /// A page fits in one message, unless a single key is too long for that.
@@ -34,8 +32,10 @@ const FROZEN_CALLS: u32 = 4;
 /// If sending the slot took less than this, its access marks are not sent again. The marks only have a resolution of
 /// seconds.
 const MARKS_AGE_MS_MAX: i64 = 250;
-/// Writers may come to wait for the exports of a slot that is larger than this part of the working room.
-const LARGE_SLOT_PART: u64 = 16;
+/// Writers may come to wait for a move that keeps more than this part of the working room alive.
+const BURDEN_PART: u64 = 8;
+/// Other tasks run after so many parts, which may be too small to fill a page.
+const PARTS_AT_ONCE: usize = 32;
 /// From this feature level on, the first step tells the target the slot's size.
 const SIZE_LEVEL: u16 = 5;
 
@@ -77,7 +77,12 @@ pub struct Sending<'a> {
     pages: u64,
     checksum: u32,
     page: Vec<u8>,
-    exports: Arc<Exports>,
+    unsent: Unsent<'a>,
+    /// The parts of a frozen slot. They hold the last references to overwritten data, and clients should not wait while
+    /// that data is freed.
+    last_parts: Vec<Delta>,
+    /// It counts bytes instead of keys, so that writers also get room while one large key is sent.
+    grant: TransferGrant,
     /// The number of keys already reported to `Group::note_moved`.
     told: u64,
     /// The target's access marks are at least as recent as this time.
@@ -87,8 +92,6 @@ pub struct Sending<'a> {
     bytes_per_second: u64,
     /// The factor by which later passes may exceed the rate limit.
     haste: u32,
-    /// When the node last had room for its writers.
-    relieved: Instant,
 }
 
 impl<'a> Sending<'a> {
@@ -101,6 +104,7 @@ impl<'a> Sending<'a> {
         attempt: Attempt,
         bytes_per_second: u64,
     ) -> Self {
+        let (_, slot_bytes) = group.keyspace().slot_size(slot);
         Self {
             replication,
             group,
@@ -111,13 +115,14 @@ impl<'a> Sending<'a> {
             pages: 0,
             checksum: 0,
             page: Vec::new(),
-            exports: Exports::new(slot, group.keyspace(), replication.replicas.ledger()),
+            unsent: Unsent::new(group.keyspace(), slot),
+            last_parts: Vec::new(),
+            grant: TransferGrant::new(replication.replicas.ledger(), slot_bytes, slot_bytes),
             told: 0,
             marked: group.time().clock,
             pace: Pace::Limited,
             bytes_per_second,
             haste: 1,
-            relieved: Instant::now(),
         }
     }
 
@@ -132,7 +137,6 @@ impl<'a> Sending<'a> {
             [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
         let size = if self.replication.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
         let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
-        self.relieved = Instant::now();
         self.check_staged(&answer)
     }
 
@@ -190,7 +194,7 @@ impl<'a> Sending<'a> {
 
     /// Fails if the move is over, or if the data read from this replica can no longer be trusted.
     ///
-    /// § A replica that has lost its leadership may install a snapshot, and an export could see it half done: a bucket
+    /// § A replica that has lost its leadership may install a snapshot, and a scan could see it half done: a bucket
     /// with its final position but only some of its keys. No snapshot is installed while the leadership that began the
     /// attempt lasts.
     pub fn check(&mut self) -> Result<(), SendingError> {
@@ -201,72 +205,73 @@ impl<'a> Sending<'a> {
         if topology.slot_move(self.id).is_none_or(|kept| kept.state != MoveState::Started) {
             return Err(SendingError::Over(self.id));
         }
-        // § The exports keep replaced values alive until the next pass, so progress gives the writers no room.
-        let (ledger, now) = (self.replication.replicas.ledger(), Instant::now());
-        if !ledger.balance().is_spent() || self.burdened_ledger().is_none() {
-            self.relieved = now;
-        }
-        let is_abandoned = ledger.abandons(now - self.relieved, Patience::Step);
-        self.exports.with(|_| (!is_abandoned).then_some(())).ok_or(SendingError::NoMemory)
+        self.grant.advance(0, self.unsent.kept_bytes());
+        // § Writers that lack memory wait until the move frees some. Deletions do not wait, and copy the leaves that
+        // they share with a collection's sent version. So the move gives up before they use up the reserve.
+        let balance = self.burdened_ledger().map(Ledger::balance);
+        let is_endangered =
+            balance.is_some_and(|balance| balance.last_room_bytes() < signed(balance.reserve_bytes / 4));
+        // § A replica may be waiting to apply a write to the large value that is being sent.
+        let ledger = self.replication.replicas.ledger();
+        let is_in_the_way = self.pace == Pace::Limited
+            && ledger.abandons(Duration::ZERO, Patience::Step)
+            && self.group.keyspace().slot_size(self.slot).1 > ledger.working_bytes() / BURDEN_PART;
+        if is_endangered || is_in_the_way { Err(SendingError::NoMemory) } else { Ok(()) }
     }
 
-    /// The node's ledger, if writers can make this slot's exports take much of the working room.
+    /// The node's ledger, if writers have made this move keep much of the working room.
     fn burdened_ledger(&self) -> Option<&'a Ledger> {
-        let (ledger, (_, bytes)) = (self.replication.replicas.ledger(), self.group.keyspace().slot_size(self.slot));
-        let is_written = self.pace == Pace::Limited && self.pages > 0;
-        (is_written && bytes > ledger.working_bytes() / LARGE_SLOT_PART).then_some(ledger)
+        let ledger = self.replication.replicas.ledger();
+        let is_burden = self.pace == Pace::Limited && self.unsent.kept_bytes() > ledger.working_bytes() / BURDEN_PART;
+        is_burden.then_some(ledger)
     }
 
     /// Sends what has changed since the previous pass, and returns its size in bytes. If the slot is frozen, the last
     /// page is left unsent in `page`.
     async fn pass(&mut self, used_since: Option<Timestamp>) -> Result<usize, SendingError> {
-        let mut bytes = 0;
-        for (bucket, key_slot) in self.slot.key_slots().enumerate() {
-            let newer = self.group.keyspace().export(key_slot);
-            let begun = self.exports.with(|held| {
-                let older = &mut held.sent[bucket];
-                if used_since.is_none() && older.as_ref().is_some_and(|older| older.position() == newer.position()) {
-                    return Some(None);
-                }
-                let fresh = if older.is_none() { newer.key_count() as u64 } else { 0 };
-                held.deltas.push(Delta::new(older.take(), newer).with_marks(used_since));
-                Some(Some(fresh))
-            });
-            let Some(fresh) = begun.ok_or(SendingError::NoMemory)? else { continue };
-            loop {
-                let before = self.page.len();
-                let encoded =
-                    self.exports.with(|held| Some(held.deltas.last_mut()?.encode_into(&mut self.page, PAGE_BYTES_MAX)));
-                bytes += self.page.len() - before;
-                match encoded.ok_or(SendingError::NoMemory)? {
-                    Encoded::All => break,
-                    Encoded::Full => self.send_page().await?,
-                    Encoded::Paused => tokio::task::yield_now().await,
-                    Encoded::Cold => self.fetch().await.ok_or(SendingError::NoMemory)?,
-                }
+        let slot_bytes = (self.group.keyspace().slot_size(self.slot).1 as usize).max(PAGE_BYTES_MAX);
+        let (mut bytes, mut expected_bytes, mut part_count) = (0, slot_bytes, 0_usize);
+        self.unsent.begin_pass(used_since);
+        while let Some(mut part) = self.unsent.next_part() {
+            bytes += self.send_part(&mut part).await?;
+            self.last_parts.extend((self.pace != Pace::Limited).then_some(part));
+            let scanned_count = self.unsent.take_scanned_count();
+            self.told += scanned_count;
+            self.group.note_moved(scanned_count, 0);
+            // § A pass also sends much of what is written while it runs, and could otherwise never catch up.
+            if bytes > expected_bytes {
+                (self.haste, expected_bytes) = (self.haste.saturating_mul(2), bytes + slot_bytes);
             }
-            if self.pace == Pace::Limited {
-                // The older export is freed outside the lock.
-                let newer = self.exports.with(|held| held.deltas.pop()).ok_or(SendingError::NoMemory)?.into_newer();
-                self.exports.with(|held| held.sent[bucket].replace(newer));
+            part_count += 1;
+            if part_count.is_multiple_of(PARTS_AT_ONCE) {
+                tokio::task::yield_now().await;
             }
-            self.told += fresh;
-            self.group.note_moved(fresh, 0);
         }
         if self.pace == Pace::Limited && !self.page.is_empty() {
             self.send_page().await?;
         }
-        self.exports.end_pass();
         self.check()?;
         Ok(bytes)
     }
 
-    /// `None` if the exports were dropped.
-    async fn fetch(&mut self) -> Option<()> {
-        let places = self.exports.with(|held| Some(held.deltas.last_mut()?.next_places()))?;
-        let urgency = if self.pace == Pace::Limited { Urgency::Background } else { Urgency::Awaited };
-        let strings = Fetch::begin(places, urgency).await;
-        self.exports.with(|held| held.deltas.last_mut().map(|delta| delta.supply(strings)))
+    /// Adds the part to the page, which is sent whenever it is full. Returns the part's size in bytes.
+    async fn send_part(&mut self, part: &mut Delta) -> Result<usize, SendingError> {
+        let mut bytes = 0;
+        loop {
+            let before = self.page.len();
+            let encoded = part.encode_into(&mut self.page, PAGE_BYTES_MAX);
+            bytes += self.page.len() - before;
+            match encoded {
+                Encoded::All => return Ok(bytes),
+                Encoded::Full => self.send_page().await?,
+                Encoded::Paused => tokio::task::yield_now().await,
+                Encoded::Cold => {
+                    let urgency = if self.pace == Pace::Limited { Urgency::Background } else { Urgency::Awaited };
+                    let strings = Fetch::begin(part.next_places(), urgency).await;
+                    part.supply(strings);
+                }
+            }
+        }
     }
 
     async fn send_page(&mut self) -> Result<(), SendingError> {
@@ -284,13 +289,14 @@ impl<'a> Sending<'a> {
         };
         self.check_staged(&answer)?;
         self.group.note_moved(0, page.len() as u64);
+        self.grant.advance(page.len(), self.unsent.kept_bytes());
         Ok(())
     }
 
     async fn wait_for_turn(&mut self) -> Result<(), SendingError> {
         let takes = Duration::from_secs_f64(self.page.len() as f64 / self.bytes_per_second as f64);
         match self.haste {
-            // The rate limit must not keep writers waiting for the exports' memory.
+            // The rate limit must not keep writers waiting for the move's memory.
             _ if self.burdened_ledger().is_some_and(|ledger| ledger.balance().is_low()) => (),
             1 => tokio::time::sleep_until(self.group.sending_turn(takes)).await,
             // A hastened slot bypasses the group's queue. Behind the pages of other slots it could not catch up with

@@ -22,7 +22,7 @@
 //!
 //! The alternative, streaming each op on the slot after the data, would put every write into two logs. It would also
 //! need an order between data and ops, and a source leader that keeps unacknowledged ops. Deltas need none of that: a
-//! failed pass is repeated from the last export.
+//! failed attempt is simply begun again.
 //!
 //! # Why nothing is lost, and no slot has two owners
 //!

@@ -81,7 +81,6 @@ fn what_an_export_shares_stays_where_it_is() {
     for ((_, older), (_, newer)) in older.records().zip(newer.records()) {
         assert_eq!(older.value().as_slice().map(<[u8]>::as_ptr), newer.value().as_slice().map(<[u8]>::as_ptr));
     }
-    assert_eq!(newer.tables()[0].changes_since(&older.tables()[0]).map(<[u32]>::len), Some(1));
 }
 
 #[test]

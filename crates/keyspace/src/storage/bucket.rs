@@ -28,14 +28,16 @@ use crate::storage::prefetch::{prefetch, prefetch_shared};
 use crate::storage::record::{Discarded, Record};
 use crate::storage::rope::Patch;
 use crate::storage::series_list::SeriesList;
-use crate::storage::table::{ExportHolder, HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
+use crate::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
 use crate::terms::{Position, SlotState, Time, Value};
-use crate::transfer::Captures;
+use crate::transfer::{Backlogs, Captures};
 
 /// A bit of `Bucket::hooks`: a snapshot may be reading this database in steps; see `capture.rs`.
 pub(crate) const SCANNED: u8 = 1;
 /// A bit of `Bucket::hooks`: changes are marked for the search indexes; see `index_marks.rs`.
 pub(crate) const INDEXED: u8 = 2;
+/// A bit of `Bucket::hooks`: the slot may be on its way to another group; see `unsent.rs`.
+pub(crate) const MOVING: u8 = 4;
 
 /// What all buckets of a keyspace share. The counts are of this process, and not replicated.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub struct Context {
     pub marks: Marks,
     pub graveyard: Graveyard,
     pub captures: Captures,
-    pub(crate) export_holders: parking_lot::Mutex<Vec<std::sync::Weak<dyn ExportHolder>>>,
+    pub(crate) backlogs: Backlogs,
     pub journal: Journal,
     pub(crate) cold: ColdContext,
     pub(crate) index_marks: IndexMarks,
@@ -57,9 +59,6 @@ pub struct Context {
     pub evicted: AtomicU64,
     /// The sum of all values that were stored as copies of others.
     pub shared_bytes: AtomicU64,
-    /// What writers have copied of shared sub-tables.
-    #[cfg(debug_assertions)]
-    pub(crate) copied_table_bytes: AtomicU64,
     pub(crate) attached: std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
 }
 
@@ -132,7 +131,7 @@ impl Context {
             marks: Marks::default(),
             graveyard: Graveyard::default(),
             captures: Captures::default(),
-            export_holders: parking_lot::Mutex::default(),
+            backlogs: Backlogs::default(),
             journal: Journal::default(),
             cold: ColdContext::default(),
             index_marks: IndexMarks::new(secret.hasher()),
@@ -142,8 +141,6 @@ impl Context {
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
             shared_bytes: AtomicU64::new(0),
-            #[cfg(debug_assertions)]
-            copied_table_bytes: AtomicU64::new(0),
             attached: std::sync::OnceLock::new(),
         }
     }
@@ -328,6 +325,7 @@ impl Bucket {
     /// Removes the keys of this database. § Nothing is freed here: the tables go to the graveyard.
     pub fn clear_database(&mut self) {
         self.before_losing_tables();
+        self.note_all_unsent();
         let bytes = std::mem::take(&mut self.size).bytes as usize;
         if !self.tables.is_empty() {
             self.mark_stale();
@@ -449,13 +447,16 @@ impl Bucket {
         if hooks & INDEXED != 0 {
             self.mark_dirty(record);
         }
+        if hooks & MOVING != 0 {
+            self.note_unsent(record.hash);
+        }
     }
 
     /// Every change of an existing record goes through here.
     #[inline]
     fn record_mut(&mut self, index: RecordIndex) -> &mut Record {
         self.before_change(index);
-        SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot).get_mut(index.record)
+        Arc::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
     }
 
     /// Changes or replaces a record, and accounts for its new size and expiry.
@@ -506,13 +507,12 @@ impl Bucket {
         }
         self.size.add(&record);
         let (hash, is_time_series) = (record.hash, record.is_time_series());
-        SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot)
-            .insert(index.record, record);
+        Arc::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
         self.count_cold(index, u64::wrapping_add);
         self.note_expiries_of(index);
         let reference = &mut self.tables[index.table];
         if reference.table.len() > RECORDS_MAX
-            && let Some(upper) = SubTable::make_mut(&mut reference.table, &self.context, self.key_slot).split()
+            && let Some(upper) = Arc::make_mut(&mut reference.table).split()
         {
             let upper = TableRef::new(upper.records()[0].hash, Arc::new(upper));
             // The bound of the whole is a bound of its half, and needs no look at the records.
@@ -527,7 +527,7 @@ impl Bucket {
     pub(crate) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(index);
         self.count_cold(index, u64::wrapping_sub);
-        let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
+        let table = Arc::make_mut(&mut self.tables[index.table].table);
         let record = table.remove(index.record);
         let len = table.len();
         self.size.subtract(&record);
@@ -552,8 +552,7 @@ impl Bucket {
         }
         let upper = self.tables.remove(lower + 1);
         self.tables[lower].next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
-        SubTable::make_mut(&mut self.tables[lower].table, &self.context, self.key_slot)
-            .append(Arc::unwrap_or_clone(upper.table));
+        Arc::make_mut(&mut self.tables[lower].table).append(Arc::unwrap_or_clone(upper.table));
     }
 
     fn note_expiries_of(&mut self, index: RecordIndex) {

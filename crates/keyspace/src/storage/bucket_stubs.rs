@@ -1,18 +1,19 @@
 //! A bucket's part in spilling: it counts its stubs, and exchanges a record for another form of the same string.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 
 use crate::cold::SPILLED_BYTES_MIN;
 use crate::storage::bucket::{Bucket, RecordIndex};
 use crate::storage::record::Record;
-use crate::storage::table::SubTable;
 
 impl Bucket {
     /// § The key's content stays, so snapshots, moves and indexes need not hear of this.
     pub(crate) fn replace_form(&mut self, index: RecordIndex, new: Record) {
         self.count_cold(index, u64::wrapping_sub);
         self.size.add(&new);
-        let table = SubTable::make_mut(&mut self.tables[index.table].table, &self.context, self.key_slot);
+        let table = Arc::make_mut(&mut self.tables[index.table].table);
         self.size.subtract(&std::mem::replace(&mut table.records_to_relocate()[index.record], new));
         self.count_cold(index, u64::wrapping_add);
     }

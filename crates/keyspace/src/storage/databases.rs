@@ -1,6 +1,8 @@
 //! The numbered databases of a bucket. Database 0 is the bucket itself, and the others are nested in it.
 
-use crate::storage::bucket::Bucket;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::storage::bucket::{Bucket, MOVING};
 
 /// Databases are numbered from 0 to 15.
 pub const DATABASE_COUNT: usize = 16;
@@ -37,6 +39,7 @@ impl Bucket {
         for number in [first, second, first] {
             let database = self.database_mut(number);
             database.before_losing_tables();
+            database.note_all_unsent();
             database.mark_stale();
             std::mem::swap(&mut database.tables, &mut tables);
             std::mem::swap(&mut database.size, &mut size);
@@ -56,6 +59,8 @@ impl Bucket {
         let index = others.binary_search_by_key(&number, |other| other.database).unwrap_or_else(|index| {
             others.reserve_exact(1);
             others.insert(index, Self::new(self.context.clone(), self.key_slot, number));
+            // § A move must hear of the keys of a new database too.
+            others[index].hooks.store(self.hooks.load(Relaxed) & MOVING, Relaxed);
             index
         });
         &mut others[index]

@@ -16,11 +16,13 @@ mod table;
 
 pub use body::{FLAG_EXPIRES, SHARE_BYTES_MIN, Traits};
 pub use bucket::{Bucket, Context, Size, TableRef, WarmStep};
-pub(super) use bucket::{INDEXED, SCANNED};
+pub(super) use bucket::{INDEXED, MOVING, SCANNED};
 pub use bucket_collections::WrongType;
 pub use databases::DATABASE_COUNT;
 pub use prefetch::prefetch;
 pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use series_list::Signature;
-pub use table::{ExportHolder, RECORDS_MAX, SubTable};
+#[cfg(debug_assertions)]
+pub(crate) use table::COPIED_TABLE_BYTES;
+pub use table::{RECORDS_MAX, SubTable};

@@ -4,46 +4,25 @@
 //! of the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places
 //! are those that the allocator's size class has anyway).
 
-use std::sync::{Arc, Weak};
-
-use kvorum_protocol::slot::KeySlot;
-
 use crate::memory::allocated;
-use crate::storage::bucket::Context;
 use crate::storage::record::Record;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
 /// Neighbours that together hold fewer are merged.
 pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
-/// Writes that a copy remembers. With more, a look at each of its records costs no more than they did.
-const CHANGES_MAX: usize = 32;
 
 const _: () = assert!(RECORDS_MAX * super::body::INLINE_BYTES_MAX <= 256 * 1024);
 
-#[derive(Debug, Clone, Default)]
+#[cfg(debug_assertions)]
+thread_local! {
+    /// What this thread has copied of shared sub-tables.
+    pub(crate) static COPIED_TABLE_BYTES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
+#[derive(Debug, Default)]
 pub struct SubTable {
     records: Vec<Record>,
-    /// How this copy differs from the exported sub-table, or `None` if that is unknown. § Code that changes `records`
-    /// must record the change here or reset this to `None`. Otherwise a moving slot would arrive without that write.
-    changes: Option<Box<Changes>>,
-}
-
-/// Holds exports for long, and so answers for the copies that they cause. A move implements this from a higher layer.
-pub trait ExportHolder: Send + Sync {
-    /// Called under the bucket's write lock.
-    fn note_copy(&self, key_slot: KeySlot, bytes: usize);
-
-    /// Drops its exports of this key slot, because a writer has no room for a copy.
-    fn release(&self, key_slot: KeySlot);
-}
-
-/// Where a copy differs from the sub-table that an export holds.
-#[derive(Debug, Clone)]
-struct Changes {
-    /// § Keeps its address from being another's.
-    original: Weak<SubTable>,
-    hashes: Vec<u32>,
 }
 
 /// The hashes that a sub-table covers, both inclusive.
@@ -53,30 +32,19 @@ pub struct HashRange {
     pub last: u32,
 }
 
+impl Clone for SubTable {
+    #[cold]
+    fn clone(&self) -> Self {
+        #[cfg(debug_assertions)]
+        COPIED_TABLE_BYTES.set(COPIED_TABLE_BYTES.get() + self.clone_bytes() as u64);
+        Self { records: self.records.clone() }
+    }
+}
+
 impl SubTable {
     /// The records must be in ascending order of hash.
     pub(crate) fn of_records(records: Vec<Record>) -> Self {
-        Self { records, changes: None }
-    }
-
-    /// Copy-on-write: an export may hold it.
-    #[inline]
-    pub(crate) fn make_mut<'a>(table: &'a mut Arc<Self>, context: &Context, key_slot: KeySlot) -> &'a mut Self {
-        if Arc::strong_count(table) > 1 {
-            *table = Self::copy(table, context, key_slot);
-        }
-        Arc::make_mut(table)
-    }
-
-    #[cold]
-    fn copy(original: &Arc<Self>, context: &Context, key_slot: KeySlot) -> Arc<Self> {
-        for holder in context.export_holders.lock().iter().filter_map(Weak::upgrade) {
-            holder.note_copy(key_slot, original.clone_bytes());
-        }
-        #[cfg(debug_assertions)]
-        context.copied_table_bytes.fetch_add(original.clone_bytes() as u64, std::sync::atomic::Ordering::Relaxed);
-        let changes = Changes { original: Arc::downgrade(original), hashes: Vec::new() };
-        Arc::new(Self { records: original.records.clone(), changes: Some(Box::new(changes)) })
+        Self { records }
     }
 
     /// What a copy of the table allocates.
@@ -84,25 +52,11 @@ impl SubTable {
         self.records.iter().map(|record| size_of::<Record>() + record.clone_bytes()).sum()
     }
 
-    /// Hashes of all records that may differ from those of `older`, in no order and maybe twice; `None` if any may.
-    pub(crate) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
-        let changes = self.changes.as_ref()?;
-        (changes.original.as_ptr() == Arc::as_ptr(older)).then_some(&changes.hashes)
-    }
-
-    fn note_change(&mut self, index: usize) {
-        match &mut self.changes {
-            Some(changes) if changes.hashes.len() < CHANGES_MAX => changes.hashes.push(self.records[index].hash),
-            Some(_) => self.changes = None,
-            None => (),
-        }
-    }
-
     pub fn records(&self) -> &[Record] {
         &self.records
     }
 
-    /// § The caller changes only addresses, so nothing is noted as changed.
+    /// § The caller changes only addresses, since snapshots and moves do not hear of this.
     pub(crate) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
         &mut self.records
     }
@@ -120,7 +74,6 @@ impl SubTable {
     }
 
     pub(crate) fn get_mut(&mut self, index: usize) -> &mut Record {
-        self.note_change(index);
         &mut self.records[index]
     }
 
@@ -169,11 +122,9 @@ impl SubTable {
             self.records.reserve_exact(places - self.records.len());
         }
         self.records.insert(index, record);
-        self.note_change(index);
     }
 
     pub(crate) fn remove(&mut self, index: usize) -> Record {
-        self.note_change(index);
         let record = self.records.remove(index);
         if self.records.len() < self.records.capacity() / 2 {
             self.records.shrink_to(self.records.len() + self.records.len() / 8);
@@ -195,13 +146,11 @@ impl SubTable {
         let mut records = Vec::with_capacity(self.records.len() - cut + self.records.len() / 8);
         records.extend(self.records.drain(cut..));
         self.records.shrink_to(cut + cut / 8);
-        self.changes = None;
-        Some(Self { records, changes: None })
+        Some(Self { records })
     }
 
     pub(crate) fn append(&mut self, mut upper: Self) {
         self.records.append(&mut upper.records);
-        self.changes = None;
     }
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.

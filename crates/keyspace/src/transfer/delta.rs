@@ -1,4 +1,4 @@
-//! What has changed in a bucket between two exports: what a slot that moves sends to its new group.
+//! What has changed between two exports of a bucket, or of a part of it. A moving slot is sent so (`unsent.rs`).
 //!
 //! ```text
 //! change:  flags u8 | database << 28 + key length u32 | mark u32 | offset u32 | length u32 |
@@ -14,13 +14,12 @@
 //! without being read. That applies to sub-tables, the pieces of a long string and the subtrees of a collection. So a
 //! bucket of millions of keys, or a list of millions of items, costs only as much as was changed in it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::collections::CollectTree;
 
 use crate::cold::{FETCHED_BYTES_AT_ONCE, Place};
 use crate::shape::Shape;
@@ -219,15 +218,6 @@ impl Delta {
                 self.pass_tables();
                 Some(if self.used_since.is_some() { newer.len() } else { 0 })
             }
-            (Some(older), Some(newer)) if let Some(hashes) = self.changed_hashes(&older, &newer) => {
-                for hash in &hashes {
-                    let first = |table: &SubTable| table.records().partition_point(|record| record.hash < *hash);
-                    (self.older_at.record, self.newer_at.record) = (first(&older), first(&newer));
-                    self.find_in_runs(*hash);
-                }
-                self.pass_tables();
-                Some(hashes.len())
-            }
             (None, None) if usize::from(self.database) + 1 == DATABASE_COUNT => None,
             (None, None) => {
                 (self.database, self.older_at, self.newer_at) =
@@ -244,12 +234,6 @@ impl Delta {
     fn pass_tables(&mut self) {
         self.older_at = Cursor { table: self.older_at.table + 1, record: 0 };
         self.newer_at = Cursor { table: self.newer_at.table + 1, record: 0 };
-    }
-
-    /// All that has to be compared of two sub-tables that are yet to be looked at, if the newer knows.
-    fn changed_hashes(&self, older: &Arc<SubTable>, newer: &SubTable) -> Option<BTreeSet<u32>> {
-        let are_whole = self.older_at.record == 0 && self.newer_at.record == 0 && self.used_since.is_none();
-        Some(newer.changes_since(older).filter(|_| are_whole)?.iter().copied().collect_tree())
     }
 
     fn at_same_table(&self, older: &Arc<SubTable>, newer: &Arc<SubTable>) -> bool {

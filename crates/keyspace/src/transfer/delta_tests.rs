@@ -124,20 +124,6 @@ fn a_few_writes_to_each_sub_table_arrive_also_as_those_are_split_merged_and_expo
 }
 
 #[test]
-fn a_write_to_each_sub_table_is_found_without_a_look_at_the_other_keys() {
-    let mut pair = Pair::new();
-    let set =
-        |pair: &mut Pair, number, value| pair.write(|bucket| bucket.insert(&key(number), Value::Slice(value), None));
-    (0..20_000).for_each(|number| set(&mut pair, number, b"old"));
-    pair.pass();
-    (0..200).for_each(|number| set(&mut pair, number, b"new"));
-    let mut delta = Delta::new(pair.sent.clone(), pair.source.export(pair.key_slot));
-    assert_eq!(delta.encode_into(&mut Vec::new(), PAGE_BYTES), Encoded::All, "it took no pause");
-    pair.pass();
-    pair.check();
-}
-
-#[test]
 fn a_pass_costs_what_was_changed_and_not_what_is_there() {
     let mut pair = Pair::new();
     for number in 0..20_000 {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `export`, `import`, `capture`, `read_ahead` | snapshots and backups |
 //! | `image` | the keys of an RDB file |
-//! | `delta`, `stage` | slot moves |
+//! | `unsent`, `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
 
 mod capture;
@@ -21,6 +21,7 @@ mod restore;
 mod shape_tests;
 mod splice;
 mod stage;
+mod unsent;
 
 pub use capture::{Captures, ParkedCapture, SnapshotCapture};
 pub use delta::{Delta, Encoded};
@@ -29,3 +30,4 @@ pub use image::{Image, ImageKey};
 pub use read_ahead::ReadAhead;
 pub use reader::ImportError;
 pub use restore::Restored;
+pub use unsent::{Backlogs, Unsent};
