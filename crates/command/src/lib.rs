@@ -88,12 +88,12 @@ pub use parse::{
 };
 pub use request::Target;
 pub use spec::{
-    AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
-    ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group, HotKeysCommand, Job,
-    KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, Peak, PlanFn, Precision,
-    PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand,
-    SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions, key_slot_of,
-    key_slots_of, keys_of,
+    AclCommand, Apply, ApplyFn, Audience, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand,
+    ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group,
+    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, Peak,
+    PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
+    SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions,
+    key_slot_of, key_slots_of, keys_of,
 };
 
 #[cfg(test)]

@@ -181,12 +181,13 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
             match route_shard_command(row, command, args, shared, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
-                // A subscriber gets its own message before the next reply, and earlier messages may have to be waited
-                // for.
+                // A subscriber gets its own message before the next reply, and earlier messages or a peer's count may
+                // have to be waited for.
                 ShardRoute::Here
                     if commands::runs_inline(command)
                         && !session.client.is_listener()
-                        && session.publishers.is_empty() =>
+                        && session.publishers.is_empty()
+                        && !shared.remote_listeners.has_partial_counts() =>
                 {
                     Dispatch::Inline { row, command }
                 }

@@ -41,7 +41,7 @@ pub use node_command::{
 };
 pub use peak::Peak;
 pub(crate) use peak::{Growth, PeakFn, SLACK_BYTES, UNBOUNDED};
-pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
+pub use pubsub_command::{Audience, ChannelKind, PubsubCommand, SubscriptionKind};
 pub(crate) use read_view::EDIT_COPY_BYTES;
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};

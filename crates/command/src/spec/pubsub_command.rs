@@ -19,6 +19,15 @@ pub enum ChannelKind {
     Shard,
 }
 
+/// Whom the count of a channel includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Audience {
+    /// The subscribers of exactly that channel.
+    Subscribers,
+    /// Also those of the patterns that match it.
+    Receivers,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SubscriptionKind {
     Channel,

@@ -24,6 +24,7 @@ mod scan;
 mod scripts;
 mod search;
 mod standby;
+mod subscribers;
 mod wait;
 mod watch;
 
@@ -43,4 +44,5 @@ pub use scripts::function::reset_libraries;
 pub use scripts::{fetch_scripts, lacks_scripts};
 pub use search::replay_index_edit;
 pub(crate) use search::{check_queued_search, drop_all_indexes, is_search, search_together};
+pub use subscribers::count_elsewhere;
 pub use watch::watch_here;

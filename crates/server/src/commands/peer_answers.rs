@@ -9,6 +9,7 @@ use crate::commands::clients::client_search;
 use crate::commands::info::traffic;
 use crate::commands::peer_questions::{Question, encode};
 use crate::commands::scripts::script_sharing;
+use crate::commands::subscribers::names_here;
 use crate::state::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
@@ -36,6 +37,12 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::Traffic => encode(&traffic::traffic_here(&shared)),
             Question::Commits => encode(&traffic::commits_here(&shared)),
+            Question::Audience { audience, kind, channel } => {
+                encode(&shared.pubsub.own_count(audience, kind, &channel))
+            }
+            Question::Names { kind, pattern, after } => {
+                encode(&names_here(&shared, kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())
+            }
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
             Question::SentinelPort { name } => {
                 encode(&shared.config.announced_sentinel_port().filter(|_| name == shared.config.sentinel_name))

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use kvorum_command::{Audience, ChannelKind};
 use kvorum_script::Origin;
 use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::de::DeserializeOwned;
@@ -54,12 +55,18 @@ pub enum Question {
     Keys(Survey),
     /// The commit times that belong to the samples of `Traffic`.
     Commits,
+    /// How many of the peer's own clients belong to it.
+    Audience { audience: Audience, kind: ChannelKind, channel: Bytes },
+    /// The next names that the peer's own clients subscribe to, or none. `kind` is the index of a `SubscriptionKind`.
+    Names { kind: u8, pattern: Option<Bytes>, after: Option<Bytes> },
 }
 
 impl Question {
     /// The feature level that the cluster must have before this is asked.
     fn level(&self) -> u16 {
-        if matches!(self, Self::Commits) {
+        if matches!(self, Self::Audience { .. } | Self::Names { .. }) {
+            6
+        } else if matches!(self, Self::Commits) {
             5
         } else if matches!(self, Self::Keys(_)) {
             4

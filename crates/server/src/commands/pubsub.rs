@@ -1,12 +1,13 @@
 //! PUBLISH, SUBSCRIBE and their variants, PUBSUB and MONITOR, and what a client that listens may run.
 
 use kvorum_command::{
-    ChannelKind, Flag, NodeCommand, PubsubCommand, PubsubError, Row, Run, SubscriptionKind, WireError,
+    Audience, ChannelKind, Flag, NodeCommand, PubsubCommand, PubsubError, Row, Run, SubscriptionKind, WireError,
 };
 use kvorum_protocol::{Args, Protocol, Reply};
 
 use crate::client::{Session, whole_reply_bytes_max};
 use crate::commands::context::CommandContext;
+use crate::commands::subscribers::{count_elsewhere, names_everywhere};
 use crate::pubsub;
 use crate::state::{Confirm, Registration, SUBSCRIPTION_BYTES, Shared, Signal};
 
@@ -17,10 +18,22 @@ pub enum Setting {
     TopLevel,
 }
 
+/// For a node that has all its peers' counts.
 pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let (remote_count, _) = context.shared.remote_listeners.count(Audience::Receivers, kind, &args[1]);
+    publish_beside(remote_count, kind, args, context);
+}
+
+/// Like [`publish`], on any node.
+pub async fn publish_asking(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let remote_count = count_elsewhere(context.shared, Audience::Receivers, kind, &args[1]).await;
+    publish_beside(remote_count, kind, args, context);
+}
+
+fn publish_beside(remote_count: usize, kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
     context.session.has_published_here = true;
     match pubsub::publish(context.shared, kind, &args[1], &args[2]) {
-        Ok(count) => context.reply.integer(count as i64),
+        Ok(count) => context.reply.integer(count.saturating_add(remote_count) as i64),
         Err(error) => WireError::from(error).reply(context.reply),
     }
 }
@@ -104,24 +117,33 @@ async fn answer(
                 session.client.mailbox.clear();
             }
         }
-        PubsubCommand::Channels(kind) => list_channels(kind, args, shared, reply)?,
+        PubsubCommand::Channels(kind) => list_channels(kind, args, shared, reply).await?,
         PubsubCommand::Numsub(kind) => {
             reply.array(2 * (args.len() - 2));
             for channel in args.iter().skip(2) {
+                let remote_count = count_elsewhere(shared, Audience::Subscribers, kind, channel).await;
+                let own_count = shared.pubsub.own_count(Audience::Subscribers, kind, channel);
                 reply.bulk(channel);
-                reply.integer(shared.pubsub.subscriber_count(kind, channel) as i64);
+                reply.integer(own_count.saturating_add(remote_count) as i64);
             }
         }
-        PubsubCommand::Numpat => reply.integer(shared.pubsub.names(SubscriptionKind::Pattern, None)?.len() as i64),
+        PubsubCommand::Numpat => {
+            reply.integer(names_everywhere(shared, SubscriptionKind::Pattern, None).await?.len() as i64)
+        }
     }
     Ok(())
 }
 
-fn list_channels(kind: ChannelKind, args: &Args<'_>, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+async fn list_channels(
+    kind: ChannelKind,
+    args: &Args<'_>,
+    shared: &Shared,
+    reply: &mut Reply,
+) -> Result<(), WireError> {
     if args.len() > 3 {
         return Err(WireError::UnknownSubcommandOrArity { name: WireError::echo(&args[1]), container: "PUBSUB" });
     }
-    let channels = shared.pubsub.names(kind.into(), args.get(2))?;
+    let channels = names_everywhere(shared, kind.into(), args.get(2)).await?;
     if channels.iter().map(|channel| channel.len()).sum::<usize>() > whole_reply_bytes_max(shared) {
         return Err(PubsubError::TooManyChannels.into());
     }

@@ -119,9 +119,9 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
-        NodeCommand::Publish(_) => {
+        NodeCommand::Publish(kind) => {
             await_earlier_messages(context.shared.replication.replicas.node(), context.shared, context.session).await;
-            run(command, args, context);
+            Box::pin(pubsub::publish_asking(kind, args, context)).await;
         }
         NodeCommand::Ping
         | NodeCommand::Echo

@@ -8,12 +8,13 @@ use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_command::{ChannelKind, WireError};
+use kvorum_command::{Audience, ChannelKind, WireError};
 use kvorum_group::Evaluation;
 use kvorum_protocol::{Args, Reply};
 
+use crate::commands::count_elsewhere;
 use crate::evaluate::request::{Answer, Caller, Message};
-use crate::evaluate::run::Running;
+use crate::evaluate::run::{Interruption, Running};
 use crate::pubsub;
 use crate::state::{MessageId, Shared};
 
@@ -22,18 +23,27 @@ const MESSAGES_AT_APPLY_MAX: usize = 1024;
 
 impl Running<'_, '_> {
     /// Keeps the message, and answers with the number of receivers that it has now.
-    pub fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) {
-        let (channel, body) = (&args[1], &args[2]);
+    pub fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let (channel, body, shared) = (&args[1], &args[2], &self.caller.shared);
         if let Err(error) = pubsub::check_message(channel, body) {
-            return WireError::from(error).reply(reply);
+            WireError::from(error).reply(reply);
+            return Ok(());
         }
-        reply.integer(self.caller.shared.pubsub.receiver_count(kind, channel) as i64);
+        let (mut remote_count, partial) = shared.remote_listeners.count(Audience::Receivers, kind, channel);
+        if !partial.is_empty() {
+            // § Only a thread of its own can wait for a peer. The answer needs nothing of this group's proposer.
+            self.begin_long_work()?;
+            let asking = count_elsewhere(shared, Audience::Receivers, kind, channel);
+            remote_count = tokio::runtime::Handle::current().block_on(asking);
+        }
+        reply.integer(shared.pubsub.own_count(Audience::Receivers, kind, channel).saturating_add(remote_count) as i64);
         self.messages.push(Message {
             kind,
             channel: Bytes::copy_from_slice(channel),
             body: Bytes::copy_from_slice(body),
             id: None,
         });
+        Ok(())
     }
 }
 

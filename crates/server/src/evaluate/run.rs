@@ -202,7 +202,7 @@ impl Running<'_, '_> {
                 Step::Keyed(target) => self.keyed(target, &args, reply)?,
                 Step::Script => self.script(row, &args, reply)?,
                 Step::Whole(command) => self.whole(command, &args, reply)?,
-                Step::Publish(kind) => self.publish_later(kind, &args, reply),
+                Step::Publish(kind) => self.publish_later(kind, &args, reply)?,
                 Step::Malformed(error) => error.reply(reply),
                 Step::AfterCommit => {
                     self.prepare_for(row, &args);

@@ -320,8 +320,7 @@ impl ScriptHost<'_, '_, '_> {
         }
         self.running.check_turn_to_publish()?;
         self.message_bytes += MESSAGE_OVERHEAD_BYTES + args.span() as u64;
-        self.running.publish_later(kind, args, reply);
-        Ok(())
+        Ok(self.running.publish_later(kind, args, reply)?)
     }
 
     /// Runs a command that touches no keys, on a session of its own. One that would have to wait is refused.
@@ -348,12 +347,21 @@ impl ScriptHost<'_, '_, '_> {
             // A script may be evaluated twice or be discarded, so it must not change the cluster.
             _ if row.has(Flag::Admin) => return Err(EvalError::NotAllowed.into()),
             _ => {
+                // PUBSUB may have to ask a peer, as in `publish_later`.
+                let asks =
+                    matches!(command, NodeCommand::Pubsub(_)) && caller.shared.remote_listeners.has_partial_counts();
+                if asks {
+                    self.running.begin_long_work()?;
+                }
                 let mut session = Session::new(caller.client.clone(), false);
                 (session.protocol, session.database) = (reply.protocol(), self.running.database);
                 let (mark, mut context) =
                     (reply.len(), CommandContext { shared: &caller.shared, session: &mut session, reply });
                 if command == NodeCommand::Info {
                     commands::info_at_once(args, &mut context);
+                } else if asks {
+                    let answering = commands::run_barrier(command, args, &mut context);
+                    let _ = tokio::runtime::Handle::current().block_on(answering);
                 } else if commands::run_barrier(command, args, &mut context).now_or_never().is_none() {
                     reply.truncate(mark);
                     return Err(EvalError::NotAllowed.into());

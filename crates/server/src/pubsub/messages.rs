@@ -30,8 +30,7 @@ pub struct Burst {
     message_count: usize,
 }
 
-/// Publishes a message, and returns the number of its receivers on this node and on the peers that are in plain mode.
-/// After an error nobody has got it.
+/// Publishes a message, and returns the number of its receivers on this node. After an error nobody has got it.
 ///
 /// § The caller must wait until the writes that precede the message on its connection have committed.
 pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
@@ -62,7 +61,7 @@ pub fn publish_as(
             shared.replication.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
         }
     }
-    Ok(count + shared.remote_listeners.sum(|counts| counts.receiver_count(kind, channel)))
+    Ok(count)
 }
 
 /// Checks the sizes of a message that is to be published.

@@ -11,7 +11,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvorum_command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
+use bytes::Bytes;
+use kvorum_command::{Audience, ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
 use kvorum_config::ConfigTable;
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Slot};
@@ -228,11 +229,15 @@ impl Subscriptions {
         self.deliver_or_drop(ChannelKind::Plain, channel, message);
     }
 
-    /// How many subscribers a message to this channel would reach now.
-    pub fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        let remote = self.remote.sum(|counts| counts.receiver_count(kind, channel));
+    /// A channel's audience on this node. No receivers if the patterns take too long to match.
+    pub fn own_count(&self, audience: Audience, kind: ChannelKind, channel: &[u8]) -> usize {
         let registry = self.registry.read();
-        registry.receivers(kind, channel).map_or(0, |all| remote + all.map(|(_, clients)| clients.len()).sum::<usize>())
+        match audience {
+            Audience::Subscribers => registry.count(kind.into(), channel),
+            Audience::Receivers => {
+                registry.receivers(kind, channel).map_or(0, |all| all.map(|(_, clients)| clients.len()).sum())
+            }
+        }
     }
 
     /// How many messages to channels with names of this length a task may deliver before it lets other tasks run.
@@ -243,13 +248,29 @@ impl Subscriptions {
         BURST_DELIVERIES_MAX / (1 + registry.by_client.len() + steps_max / STEPS_PER_DELIVERY)
     }
 
-    /// Subscribers of exactly this channel; patterns do not count.
-    pub fn subscriber_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        let remote = self.remote.sum(|counts| counts.subscriber_count(kind, channel));
-        remote + self.registry.read().count(kind.into(), channel)
+    /// The next of this node's names that match, up to the one that reaches `bytes_max`.
+    pub fn own_names(
+        &self,
+        kind: SubscriptionKind,
+        pattern: Option<&[u8]>,
+        after: Option<&[u8]>,
+        bytes_max: usize,
+    ) -> Result<Vec<Bytes>, WireError> {
+        let (registry, start) = (self.registry.read(), after.map_or(Bound::Unbounded, Bound::Excluded));
+        let (mut steps, mut names, mut bytes) = (GLOB_STEPS_MAX, Vec::new(), 0);
+        for (name, _) in registry.by_name[kind as usize].range::<[u8], _>((start, Bound::Unbounded)) {
+            if bytes >= bytes_max {
+                break;
+            }
+            if pattern.map_or(Ok(true), |pattern| glob_matches(pattern, name, &mut steps))? {
+                bytes += size_of::<Bytes>() + name.len();
+                names.push(Bytes::copy_from_slice(name));
+            }
+        }
+        Ok(names)
     }
 
-    /// The names with subscribers, each once; with a `pattern`, those that match it.
+    /// The names with subscribers that are known here, each once; with a `pattern`, those that match it.
     pub fn names(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Result<BTreeSet<Name>, WireError> {
         let (mut steps, mut names) = (GLOB_STEPS_MAX, BTreeSet::new());
         let mut add = |name: &Name| -> Result<(), WireError> {

@@ -1,12 +1,12 @@
 //! How many subscribers each channel and pattern has on one other node. Hot path.
 //!
 //! § The other node may have more memory than this one. Names without room here are left out of the counts until there
-//! is room again. Their subscribers still get what is published.
+//! is room again. Their subscribers still get what is published, and `server/commands/subscribers.rs` asks for them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_command::{ChannelKind, SubscriptionKind, glob_matches};
+use kvorum_command::{Audience, ChannelKind, SubscriptionKind, glob_matches};
 use kvorum_runtime::ledger::{Ledger, signed};
 use kvorum_runtime::task;
 use tokio::time::Instant;
@@ -32,7 +32,9 @@ pub struct Counts {
     /// `Some` while new names are left out: when that began, or when they were last asked for.
     partial_since: Option<Instant>,
     /// The other node may not have sent all its names yet.
-    pub(super) is_arriving: bool,
+    is_arriving: bool,
+    /// It is sending the names that were left out.
+    is_renewing: bool,
 }
 
 impl Counts {
@@ -41,7 +43,9 @@ impl Counts {
         if self.partial_since.is_none() && self.bytes as u64 > ledger.working_bytes() / ASSURED_PART {
             let balance = ledger.measure();
             if balance.last_room_bytes() < signed(balance.reserve_bytes / 8 * 3) {
-                tracing::warn!("no memory for a peer's further subscriptions: PUBLISH and PUBSUB will count too few");
+                tracing::warn!(
+                    "no memory for a peer's further subscriptions: PUBLISH and PUBSUB will ask it each time"
+                );
                 self.partial_since = Some(Instant::now());
             }
         }
@@ -59,7 +63,18 @@ impl Counts {
 
     /// The other node lists all its names again.
     pub(super) fn begin_renewal(&mut self) {
-        self.partial_since = None;
+        (self.partial_since, self.is_renewing) = (None, true);
+    }
+
+    /// Call this at the end of each update. Its `ticket` is 0 while the other node has further names to list.
+    pub(super) fn end_update(&mut self, ticket: u64) {
+        self.is_arriving = ticket == 0;
+        self.is_renewing &= self.is_arriving;
+    }
+
+    /// Whether names may be missing for lack of memory.
+    pub(super) fn is_partial(&self) -> bool {
+        self.partial_since.is_some() || self.is_renewing
     }
 
     pub fn set(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {
@@ -77,7 +92,7 @@ impl Counts {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.partial_since.is_none() && self.by_name.iter().all(BTreeMap::is_empty)
+        !self.is_partial() && self.by_name.iter().all(BTreeMap::is_empty)
     }
 
     pub fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Name> {
@@ -88,8 +103,14 @@ impl Counts {
         self.pattern_bytes
     }
 
-    /// Subscribers of exactly this channel.
-    pub fn subscriber_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+    pub(super) fn count(&self, audience: Audience, kind: ChannelKind, channel: &[u8]) -> usize {
+        match audience {
+            Audience::Subscribers => self.subscriber_count(kind, channel),
+            Audience::Receivers => self.receiver_count(kind, channel),
+        }
+    }
+
+    fn subscriber_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         self.by_name[SubscriptionKind::from(kind) as usize].get(channel).map_or(0, |count| *count as usize)
     }
 
@@ -97,12 +118,12 @@ impl Counts {
     pub fn may_receive(&self, channel: &[u8]) -> bool {
         self.pattern_bytes > 0
             || (self.is_arriving && self.bytes > 0)
-            || self.partial_since.is_some()
+            || self.is_partial()
             || self.subscriber_count(ChannelKind::Plain, channel) > 0
     }
 
     /// 0 if the patterns take too long to match, because the other node then drops the message.
-    pub fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+    fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         let (mut steps, mut total) = (MATCH_STEPS_MAX, self.subscriber_count(kind, channel));
         if kind == ChannelKind::Plain {
             for (pattern, count) in &self.by_name[SubscriptionKind::Pattern as usize] {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_command::SubscriptionKind;
+use kvorum_command::{Audience, ChannelKind, SubscriptionKind};
 use kvorum_control::replication::Replication;
 use kvorum_group::Observation;
 use kvorum_keyspace::Change;
@@ -35,6 +35,7 @@ pub struct RemoteListeners {
     has_subscribers: AtomicBool,
     has_trackers: AtomicBool,
     has_monitors: AtomicBool,
+    has_partial_counts: AtomicBool,
     messages_dropped: metrics::Counter,
 }
 
@@ -71,6 +72,7 @@ impl RemoteListeners {
             has_subscribers: AtomicBool::new(false),
             has_trackers: AtomicBool::new(false),
             has_monitors: AtomicBool::new(false),
+            has_partial_counts: AtomicBool::new(false),
             messages_dropped: PubsubMetrics::default().messages_dropped,
         }
     }
@@ -88,6 +90,29 @@ impl RemoteListeners {
     #[inline]
     pub fn has_monitors(&self) -> bool {
         self.has_monitors.load(Ordering::Acquire)
+    }
+
+    /// Whether this node lacks some origin's subscriptions, for want of memory.
+    #[inline]
+    pub fn has_partial_counts(&self) -> bool {
+        self.has_partial_counts.load(Ordering::Acquire)
+    }
+
+    pub fn partial_origins(&self) -> Vec<NodeId> {
+        self.feeds.read().values().filter(|feed| feed.counts.is_partial()).map(|feed| feed.origin).collect()
+    }
+
+    /// A channel's audience on all origins as far as it is known here, and the shares of the [`Self::partial_origins`].
+    pub fn count(&self, audience: Audience, kind: ChannelKind, channel: &[u8]) -> (usize, Vec<(NodeId, usize)>) {
+        let (mut sum, mut partial) = (0, Vec::new());
+        if self.has_subscribers() {
+            for feed in self.feeds.read().values() {
+                let count = feed.counts.count(audience, kind, channel);
+                sum += count;
+                partial.extend(feed.counts.is_partial().then_some((feed.origin, count)));
+            }
+        }
+        (sum, partial)
     }
 
     /// The peers that have a feed here, and so are in plain mode.
@@ -225,6 +250,7 @@ impl RemoteListeners {
 
     fn sum_up(&self, feeds: &SortedMap<NodeId, Feed>) {
         self.has_subscribers.store(feeds.values().any(|feed| !feed.counts.is_empty()), Ordering::Release);
+        self.has_partial_counts.store(feeds.values().any(|feed| feed.counts.is_partial()), Ordering::Release);
         self.has_trackers.store(feeds.values().any(|feed| feed.interests.tracking), Ordering::Release);
         self.has_monitors.store(feeds.values().any(|feed| feed.interests.monitors), Ordering::Release);
     }
@@ -251,7 +277,7 @@ impl Feed {
         match item {
             FeedItem::Probe(probe) => {
                 self.interests = probe.interests;
-                self.counts.is_arriving = probe.ticket == 0;
+                self.counts.end_update(probe.ticket);
                 Some(FeedItem::Probe(probe))
             }
             FeedItem::Count { kind, name, count } => {
