@@ -1,17 +1,21 @@
 //! Clusters that grow, shrink and have nodes replaced while clients write: no error, nothing lost, and no command but the one that says so.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::flags::{AT_EASE, REPLICAS_FOR_MANY_MOVES};
+use crate::harness::flags::{AT_EASE, REPLICAS_FOR_MANY_MOVES, SPREAD};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, homes, operate, wait_even, wait_spread};
+use crate::harness::requests::{connect, say};
 use crate::harness::writers::{Written, check_nothing_lost, write_at_ease};
-use crate::harness::{Cluster, ClusterClient, Connection, LIMIT, Node, Reply, eventually, eventually_with_backoff};
+use crate::harness::{
+    Cluster, ClusterClient, Connection, LIMIT, Node, Reply, eventually, eventually_with_backoff, holds_within,
+};
 
 fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHandle<Written>>) {
     stop.store(true, Ordering::Relaxed);
@@ -566,4 +570,43 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
     assert!(answers > 0, "it answered nobody");
     let found = cluster.client().call(&["GET", "k"]).expect("answers").text();
     assert!(found == "lost" || found == "new" && !taken, "{VIOLATION}{found}, taken: {taken}");
+}
+
+/// Under this load the scheduler would otherwise move half batches, and rest for two seconds after each.
+#[test]
+#[ignore = "long"]
+fn a_fourth_node_relieves_a_full_store_without_rests_however_busy_it_is() {
+    let flags = [SPREAD, &AT_EASE, &["--maxmemory", "8mb"]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    let (writer, value, mut numbers) = (&mut connect(&cluster.nodes[0]), "v".repeat(1000), 0..);
+    let mut count_stored = || {
+        let sets: Vec<_> = numbers.by_ref().take(50).map(|number| format!("SET cache:{number} {value}")).collect();
+        say(writer, &sets.join(" ; ")).split(" ; ").filter(|reply| *reply == "OK").count()
+    };
+    while count_stored() > 0 {}
+    let (reader, is_done) = (&mut connect(&cluster.nodes[cluster.leader_of("k")]), AtomicBool::new(false));
+    let index = cluster.add(&[&flags[..], &["--join", &address(&cluster.nodes[0])]].concat());
+    let is_relieved = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let (gets, mut replies) = (b"GET k\r\n".repeat(4000), vec![0; 4000 * "$-1\r\n".len()]);
+            while !is_done.load(Ordering::Relaxed) {
+                reader.send_raw(&gets).and_then(|()| reader.reader().read_exact(&mut replies)).expect("it answers");
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        });
+        cluster.nodes[index].start();
+        // More data than one batch of slots makes room for, and then no refusal.
+        let mut stored_count = 0;
+        let is_relieved = holds_within(LIMIT, || {
+            let count = count_stored();
+            stored_count += count;
+            std::thread::sleep(Duration::from_millis(200));
+            stored_count > 200 && count == 50
+        });
+        is_done.store(true, Ordering::Relaxed);
+        is_relieved
+    });
+    let events = operate(&cluster.nodes[0], &["events"]).expect("the events are listed");
+    let logs: String = cluster.nodes.iter().map(Node::log).collect();
+    assert!(is_relieved && !logs.contains("what=\"8 slot(s) are to move"), "{events}");
 }

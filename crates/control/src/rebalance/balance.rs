@@ -64,6 +64,8 @@ pub struct Balance {
     /// The batch in progress: its target group, its slots and its start time.
     last: Option<(GroupId, BTreeSet<Slot>, Instant)>,
     pub rests: Rests,
+    /// When the nodes were last asked how full they are.
+    room_checked: Option<Instant>,
     /// When a batch was last found not to have arrived completely. `failures` counts such batches in a row.
     failed_at: Option<Instant>,
     failures: u32,
@@ -136,6 +138,7 @@ impl Balance {
             placed_by_hand: None,
             last: None,
             rests: Rests::new(),
+            room_checked: None,
             failed_at: None,
             failures: 0,
             short: SortedMap::new(),
@@ -256,7 +259,8 @@ impl Balance {
         }
     }
 
-    /// Keeps the total request rate current for `rests`, even when no slot is due to move. Call this every round.
+    /// Keeps the total request rate and the nodes' room current for `rests`, even when no slot is due to move. Call
+    /// this every round.
     ///
     /// Without it, a meta leader that takes over from a draining node would move all of that node's data as if there
     /// were no clients, and steps would keep yielding to a heavy load that ended long ago.
@@ -269,6 +273,10 @@ impl Balance {
             // So short a measurement has too few requests for per-slot rates.
             self.skewed = true;
             self.look(replication).await;
+        }
+        if self.rests.has_load() && self.room_checked.is_none_or(|checked| checked.elapsed() >= LOOK_INTERVAL) {
+            self.rests.is_room_short = replication.reports.is_any_node_nearly_full().await;
+            self.room_checked = Some(Instant::now());
         }
     }
 

@@ -1,5 +1,8 @@
 //! The pauses (*rests*) that the scheduler makes between its steps to leave capacity for clients. The higher the
 //! request rate, the longer the rests.
+//!
+//! § There are none while a node is nearly full. Only moves give it room, and its clients would otherwise have their
+//! writes refused for as long as the rests take.
 
 use std::time::Duration;
 
@@ -25,11 +28,12 @@ pub struct Rests {
     /// When the current move of replicas began.
     placing: Option<Instant>,
     until: Instant,
+    pub is_room_short: bool,
 }
 
 impl Rests {
     pub fn new() -> Self {
-        Self { rate: None, placing: None, until: Instant::now() }
+        Self { rate: None, placing: None, until: Instant::now(), is_room_short: false }
     }
 
     /// Records that clients made `rate` requests per second over the last `seconds`.
@@ -38,16 +42,21 @@ impl Rests {
         self.rate = Some(rate + (known - rate) * (-seconds / MEMORY_SECONDS).exp());
     }
 
-    /// Whether the request rate is so high that replicas and slots should not move at the same time.
+    /// Whether the request rate is high enough for any rest.
+    pub fn has_load(&self) -> bool {
+        self.rate >= Some(LIGHT_RATE_MIN)
+    }
+
+    /// Whether replicas and slots should not move at the same time, because the request rate is so high.
     pub fn is_load_heavy(&self) -> bool {
-        self.rate >= Some(HEAVY_RATE_MIN)
+        self.rate >= Some(HEAVY_RATE_MIN) && !self.is_room_short
     }
 
     /// Starts the rest that follows a batch of slots or a replica move. `took` is how long that step lasted.
     pub fn note_arrival(&mut self, took: Duration) {
         if self.is_load_heavy() {
             self.rest((took * HEAVY_REST_FACTOR).min(REST_MAX));
-        } else if self.rate >= Some(LIGHT_RATE_MIN) {
+        } else if self.has_load() {
             self.rest((took * LIGHT_REST_FACTOR).min(REST_MAX / 2));
         }
     }
@@ -74,7 +83,7 @@ impl Rests {
     }
 
     pub fn is_resting(&self) -> bool {
-        Instant::now() < self.until
+        Instant::now() < self.until && !self.is_room_short
     }
 }
 
@@ -107,6 +116,16 @@ mod tests {
             rests.note_other_members();
             assert_eq!([after_batch, after_replica, rested_ms(&rests).await], expected, "{rate}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_is_short_of_room_ends_a_rest_and_gets_whole_batches() {
+        let mut rests = Rests::new();
+        rests.note_rate(100_000.0, 0.1);
+        rests.note_arrival(Duration::from_secs(1));
+        assert!(rests.is_resting() && rests.is_load_heavy());
+        rests.is_room_short = true;
+        assert!(!rests.is_resting() && !rests.is_load_heavy());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_raft::Ask;
-use kvorum_topology::{GroupId, NodeId};
+use kvorum_topology::{Fullness, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::replication::reports::handle::Reports;
@@ -45,6 +45,12 @@ impl Reports {
             loads.extend(answer?);
         }
         Some(loads)
+    }
+
+    /// Whether a node refuses writes for lack of memory, or soon may.
+    pub async fn is_any_node_nearly_full(&self) -> bool {
+        let conditions = self.ask_all_nodes(Ask::Condition, self.own_condition()).await;
+        conditions.values().any(|condition| condition.fullness >= Fullness::NearlyFull)
     }
 
     pub(in crate::replication) async fn encoded_slot_loads(&self) -> Vec<u8> {
