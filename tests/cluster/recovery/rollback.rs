@@ -102,10 +102,34 @@ fn a_restored_node_finds_out_before_it_takes_part_and_is_rebuilt() {
         restore_last_node(&["--election-timeout-min-ms", "1400", "--election-timeout-max-ms", "1500"]);
     cluster.nodes[2].start();
     check_rebuilt(&mut cluster, &before);
+    check_no_old_replica_took_part(&cluster);
+}
+
+fn check_no_old_replica_took_part(cluster: &Cluster) {
     // The meta replica starts before the check, so its leader may have noticed as well.
-    let logs = logs(&cluster);
+    let logs = logs(cluster);
     let mut noticed = logs.lines().filter(|line| line.contains(LOST));
     assert!(noticed.all(|line| line.contains("group=0 ")), "an old data replica took part:\n{logs}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "long"]
+fn a_restored_node_waits_for_the_links_to_the_peers_that_it_has_to_ask() {
+    let (mut cluster, before) =
+        restore_last_node(&["--election-timeout-min-ms", "1400", "--election-timeout-max-ms", "1500"]);
+    cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
+    cluster.nodes[2].start();
+    // The node calls at its peers' client ports when it has come to its check. A listener's queue is the fifth column.
+    let listener = format!(":{:04X} 00000000:0000 0A 00000000:", cluster.nodes[0].port);
+    let is_called = || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux lists its sockets");
+        sockets.split_once(&listener).is_some_and(|(_, queue)| !queue.starts_with("00000000"))
+    };
+    eventually(LONG_WAIT, || logs(&cluster), is_called);
+    cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
+    check_rebuilt(&mut cluster, &before);
+    check_no_old_replica_took_part(&cluster);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A node that has lost entries which it acknowledged, as when its directory was restored from an older copy.
 //!
 //! The node cannot detect this itself, but leaders remember what it acknowledged. Before its data replicas start, it
-//! asks the reachable peers and compares their answers with its log. If none of them knows, a leader finds out later:
+//! asks the running peers and compares their answers with its log. If none of them knows, a leader finds out later:
 //! the replica denies having an entry that it acknowledged to that same leader (`transport/network.rs`), and the leader
 //! tells the node. § Both checks are proofs, not guesses, so a node that is merely behind is never reported.
 //!
@@ -22,14 +22,16 @@ use kvorum_config::Storage;
 use kvorum_group::Group;
 use kvorum_raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use kvorum_runtime::clock::until_tick;
-use kvorum_topology::{GroupId, NodeId, ReplicaId};
+use kvorum_topology::{GroupId, NodeId, NodeInfo, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::replication::members::handle::Members;
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);
-/// A peer that hangs delays a start by this much.
+/// A peer that hangs, or whose machine is gone, delays a start by about this much.
+const LINK_WAIT_MAX: Duration = Duration::from_secs(1);
+const LINK_POLL: Duration = Duration::from_millis(5);
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Nodes below this feature level cannot be told of a rollback. `kvorum cluster status` names their replicas.
 const LEVEL_MIN: u16 = 2;
@@ -89,7 +91,7 @@ impl Members {
         }
     }
 
-    /// Whether a connected peer remembers an acknowledgement that `log` has lost. § Call this before the data replicas
+    /// Whether a running peer remembers an acknowledgement that `log` has lost. § Call this before the data replicas
     /// start: with their old logs they could elect a leader that lacks committed entries.
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
         let topology = self.replicas.topology();
@@ -99,9 +101,12 @@ impl Members {
         }
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.replicas.node()).collect();
         let body = postcard::to_stdvec(&own).expect("numbers encode");
-        let peers = topology.nodes().keys().filter(|node| **node != self.replicas.node());
-        let answers =
-            join_all(peers.map(|node| self.peers.ask(*node, Ask::Acknowledged, &body, ANSWER_WAIT_MAX))).await;
+        let peers = topology.nodes().iter().filter(|(node, _)| **node != self.replicas.node() && !own.is_empty());
+        let ask = async |(node, info): (&NodeId, &NodeInfo)| {
+            self.await_link(*node, info).await;
+            self.peers.ask(*node, Ask::Acknowledged, &body, ANSWER_WAIT_MAX).await
+        };
+        let answers = join_all(peers.map(ask)).await;
         let decode = |answer: bytes::Bytes| postcard::from_bytes::<Vec<Acknowledged>>(&answer).unwrap_or_default();
         let all = answers.into_iter().flatten().flat_map(decode);
         all.filter(|acked| own.contains(&(acked.group, acked.replica))).any(|acked| {
@@ -109,6 +114,22 @@ impl Members {
             let last_index = log.last_log_id().map(|last| last.index).max(log.snapshot_index());
             acked.is_forgotten(log.vote().map(|vote| vote.leader_id), last_index)
         })
+    }
+
+    /// § This node has only just begun to dial, and a peer without a link cannot be asked. A peer whose client port
+    /// refuses a call is down and remembers nothing, so it is not waited for.
+    async fn await_link(&self, node: NodeId, info: &NodeInfo) {
+        let linked = async {
+            while !self.peers.reachable().contains(&node) {
+                tokio::time::sleep(LINK_POLL).await;
+            }
+        };
+        let (caller, address) = (self.peers.caller(), info.address());
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(LINK_WAIT_MAX, linked) => (),
+            Err(_) = caller.call(&address, &[b"GROUPS"]) => (),
+        }
     }
 
     /// Tells a starting peer what its replicas have acknowledged. A former leader still remembers that.
