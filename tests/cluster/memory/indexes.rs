@@ -202,6 +202,22 @@ fn an_index_that_cannot_fit_is_suspended_and_resumes_when_there_is_room() {
 
 #[test]
 #[ignore = "long"]
+fn writes_come_before_a_new_index_in_a_cache_that_has_nothing_to_evict() {
+    let mut cluster = in_cgroup(&["--maxmemory-policy", "volatile-lru"]);
+    let node = &mut cluster.nodes[0];
+    let client = &mut connect(node);
+    assert_eq!(write_all(client, 0..3400, set_vector), 3400);
+    check(client, &[(&format!("FT.CREATE i SCHEMA {VECTORS}"), "OK")]);
+    let is_suspended = || {
+        check(client, &[("SET other 1", "OK")]);
+        node.log().contains("suspended a search index")
+    };
+    eventually(LONG_WAIT, || node.log(), is_suspended);
+    check_alive(node);
+}
+
+#[test]
+#[ignore = "long"]
 fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_restart() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);

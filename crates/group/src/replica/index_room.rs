@@ -56,6 +56,8 @@ impl Group {
         let memory = &self.memory;
         let evictable = match memory.policy() {
             None => Evictable::Nothing,
+            // § Without keys that expire, writes are refused as in a store, and must not wait for evictions to fail.
+            Some(policy) if policy.is_volatile && memory.kept_bytes() >= memory.used_bytes() => Evictable::Nothing,
             Some(policy) if policy.is_volatile => Evictable::Volatile,
             Some(_) => Evictable::All,
         };
