@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::harness::queries::peak_memory_mib;
 use crate::harness::requests::{receive, say};
+use crate::harness::spilling::figure;
 use crate::harness::{Cluster, Connection, Node, encode, eventually};
 
 const MIB: usize = 1 << 20;
@@ -88,6 +89,46 @@ fn copied_replies_wait_at_the_limit_until_clients_that_do_not_read_are_closed() 
     for (node, before) in nodes.into_iter().zip(before) {
         assert!(peak_memory_mib(node) < before + 250, "{} MiB, {before} before", peak_memory_mib(node));
         wait_for_metric(node, "kvorum_client_buffers_bytes 0");
+    }
+}
+
+/// Sends a read, and then a write of its key, while clients that read nothing fill the limit. True if the read has seen
+/// the write that came after its first look, and so has kept no clone.
+fn runs_again(leader: &Node, origin: &Node, read: &str, write: &str) -> bool {
+    let admin = &mut leader.connect();
+    say(admin, "CONFIG SET maxmemory-clients 256mb");
+    let mut stalled = [(); 3].map(|()| send(leader, "LRANGE list 0 -1\r\n"));
+    stalled.iter_mut().for_each(await_first_bytes);
+    say(admin, "CONFIG SET maxmemory-clients 1mb");
+    let hit_count = figure(leader, "keyspace_hits");
+    let mut reader = send(origin, format!("{read}\r\nDEL later\r\n"));
+    eventually(WAIT, || format!("{read} has begun"), || figure(leader, "keyspace_hits") > hit_count);
+    let mark = format!("mark{hit_count}");
+    say(admin, &format!("{write} {mark} ; SET later 1"));
+    drop(stalled);
+    receive(&mut reader).contains(&mark) && receive(&mut reader) == "1"
+}
+
+#[test]
+#[ignore = "long"]
+fn a_long_read_that_waits_for_room_holds_no_clone_and_is_not_overtaken() {
+    let (cluster, leader, origin) = start(&[]);
+    let nodes = [&cluster.nodes[leader], &cluster.nodes[origin]];
+    store_list(nodes[0]);
+    let members: Vec<_> = (0..1000).map(|number| format!("{number:01000}")).collect();
+    let (members, pairs) = (members.join(" "), format!("1 {}", members.join(" 1 ")));
+    let fill = format!("SADD set {members} ; ZADD zset {pairs} ; HSET hash {members} ; XADD stream * {members}");
+    assert!(say(&mut nodes[0].connect(), &fill).starts_with("1000 ; 1000 ; 500 ; "));
+    let cases = [
+        ("LRANGE list -1000 -1", "RPUSH list"),
+        ("SMEMBERS set", "SADD set"),
+        ("ZRANGE zset 0 -1", "ZADD zset 2"),
+        ("HGETALL hash", "HSET hash field"),
+        ("XRANGE stream - +", "XADD stream * field"),
+    ];
+    for ((read, write), origin) in cases.into_iter().zip(nodes.into_iter().cycle()) {
+        // On a busy machine the stalled clients may be closed before the write.
+        assert!((0..5).any(|_| runs_again(nodes[0], origin, read, write)), "{read}");
     }
 }
 

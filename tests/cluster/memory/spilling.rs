@@ -1,18 +1,21 @@
 //! More data than memory: large requests, the bounds of spilling, and faults of the spill disk.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::flags::{AT_EASE, PLAIN};
 use crate::harness::launch::check_refused;
 use crate::harness::membership::operate;
 use crate::harness::moves::place;
-use crate::harness::queries::{call, wait_for_info, wait_for_page};
+use crate::harness::proxies::prepare_proxy;
+use crate::harness::queries::{call, wait_for_info, wait_for_page, wait_ready};
 use crate::harness::requests::{check, connect, say};
 use crate::harness::shim::{DirectFault, Shim};
 use crate::harness::spilling::{DIRECTORY, figure, let_spill, prepare_cold, start_cold, wait_until_cold};
 use crate::harness::transfer::keys_in;
-use crate::harness::{Cluster, KVORUM, LIMIT, Node, WAIT, eventually, skip};
+use crate::harness::{Cluster, KVORUM, LIMIT, Node, Reply, WAIT, encode, eventually, holds_within, skip};
 
 const LIMIT_MIB: u64 = 128;
 const VALUE_BYTES: usize = 100_000;
@@ -75,6 +78,98 @@ fn requests_for_more_cold_data_than_memory_are_served_in_steps_or_refused() {
     check_values(node, 0..1000);
     assert_eq!(figure(node, "evicted_keys"), 0);
     check_within_limit(node);
+}
+
+/// The strings that a crowd reads take one and a half times the limit.
+const CROWD_KEY_COUNT: usize = 2000;
+const CLIENT_COUNT: usize = 50;
+const ROUND_COUNT: usize = 2;
+
+/// One client of a crowd. Most of them read hot and cold strings, and some do so between two writes of a pipeline.
+fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
+    let (mut connection, own_key) = (connect(node), format!("{}:{client}", node.port));
+    for round in 0..ROUND_COUNT {
+        let (first, stride) = if client % 10 == 9 { (CROWD_KEY_COUNT - 50, 1) } else { (client + 13 * round, 40) };
+        let keys: Vec<_> = (0..50).map(|index| (first + index * stride) % CROWD_KEY_COUNT).collect();
+        let words: Vec<_> = ["MGET".to_owned()].into_iter().chain(keys.iter().map(usize::to_string)).collect();
+        let write = (client % 5 == 0).then(|| encode(&["INCR", &own_key]));
+        let around = write.as_deref().unwrap_or_default();
+        connection.send_raw(&[around, &encode(&words), around].concat()).expect("sends");
+        let mut receive = || connection.receive().unwrap_or_else(|error| panic!("{error}\n{}", node.log_tail()));
+        let (before, values, after) =
+            (write.is_some().then(&mut receive), receive(), write.is_some().then(&mut receive));
+        assert_eq!(values.items().len(), keys.len(), "{:.200}", values.text());
+        assert!(values.items().iter().zip(keys).all(|(value, key)| *value == Reply::Bulk(value_of(key).into())));
+        let count = |number: usize| write.is_some().then(|| Reply::Integer((2 * round + number).try_into().unwrap()));
+        assert_eq!((before, after), (count(1), count(2)));
+        done_count.fetch_add(1, Relaxed);
+    }
+}
+
+/// Each client reads 5 MB at a time, so together they ask for twice the limit. A small write takes no turn among them.
+fn check_crowd(nodes: &[&Node]) {
+    let (done_count, began) = (&AtomicUsize::new(0), Instant::now());
+    let mut writers: Vec<_> = nodes.iter().copied().map(connect).collect();
+    let (mut overtaking_count, mut longest) = (0, Duration::ZERO);
+    std::thread::scope(|scope| {
+        let clients = (0..CLIENT_COUNT).zip(nodes.iter().cycle());
+        let readers: Vec<_> =
+            clients.map(|(client, node)| scope.spawn(move || read_many(node, client, done_count))).collect();
+        while !readers.iter().all(|reader| reader.is_finished()) {
+            // A write that follows the last at once would only take the readers' processor time.
+            let seen_count = done_count.load(Relaxed);
+            holds_within(Duration::from_secs(1), || done_count.load(Relaxed) > seen_count + 2);
+            for writer in &mut writers {
+                let (before, sent) = (done_count.load(Relaxed), Instant::now());
+                assert_eq!(say(writer, "SET small 1"), "OK");
+                overtaking_count = overtaking_count.max(done_count.load(Relaxed) - before);
+                longest = longest.max(sent.elapsed());
+            }
+        }
+    });
+    println!("the reads took {:?}; a SET took up to {longest:?}, or {overtaking_count} reads", began.elapsed());
+    assert!(overtaking_count < CLIENT_COUNT, "a SET has waited for {overtaking_count} reads");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_crowd_of_large_cold_reads_is_served_and_holds_up_no_small_write() {
+    let mut cluster = prepare("1gb", &["--storage", "memory"]);
+    let node = start(&mut cluster);
+    assert_eq!(store(node, 0..CROWD_KEY_COUNT), None);
+    check_crowd(&[node]);
+    assert_eq!(figure(node, "evicted_clients"), 0);
+    check_within_limit(node);
+}
+
+/// The crowd is spread over three nodes, and then goes through a proxy.
+fn check_crowd_on_three_nodes(group_count: &str) {
+    let mut cluster =
+        Cluster::prepare(3, &[PLAIN, &AT_EASE, &["--storage", "memory", "--groups", group_count]].concat());
+    for node in &mut cluster.nodes {
+        node.cgroup = Some(Cgroup::new(LIMIT_MIB));
+        let_spill(node, "1gb");
+    }
+    assert_eq!(store(start(&mut cluster), 0..CROWD_KEY_COUNT), None);
+    check_crowd(&cluster.nodes.iter().collect::<Vec<_>>());
+    let mut proxy = prepare_proxy(&cluster, &[]);
+    proxy.cgroup = Some(Cgroup::new(LIMIT_MIB));
+    proxy.start();
+    wait_ready(&proxy);
+    check_crowd(&[&proxy]);
+    cluster.nodes.iter_mut().chain([&mut proxy]).for_each(check_within_limit);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_crowd_of_large_cold_reads_is_served_when_forwarded() {
+    check_crowd_on_three_nodes("1");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_crowd_of_large_cold_reads_is_served_when_split_among_groups() {
+    check_crowd_on_three_nodes("3");
 }
 
 #[test]

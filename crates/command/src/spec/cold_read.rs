@@ -11,6 +11,9 @@ use crate::parse::Argv;
 use crate::spec::job::Job;
 use crate::spec::read_view::{Db, ViewFn};
 
+/// A reply copies a string of up to this length each time that it is named.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+
 pub struct ColdRead {
     function: ViewFn,
     words: OwnedArgs,
@@ -21,6 +24,8 @@ pub struct ColdRead {
     pub bytes: usize,
     /// The length of the other strings that may spill. The clones keep them in memory, and the reply may copy them.
     pub hot_bytes: usize,
+    /// The length of the further copies of strings that are named several times.
+    repeated_bytes: usize,
 }
 
 struct Missing {
@@ -36,6 +41,8 @@ impl ColdRead {
     pub fn job(function: ViewFn, args: &Argv<'_>, mut found: Vec<(usize, Entry<'_>)>, mut time: Time) -> Job {
         // In this order each clone is appended to its sub-table, and a key that is named twice is fetched once.
         found.sort_unstable_by_key(|(_, entry)| (entry.address().hash, entry.key()));
+        let repeats = found.windows(2).filter(|pair| pair[0].1.key() == pair[1].1.key() && pair[1].1.is_string());
+        let repeated_bytes = repeats.map(|pair| pair[1].1.value_len()).filter(|bytes| *bytes <= COPIED_BYTES_MAX).sum();
         found.dedup_by_key(|(_, entry)| entry.key());
         let missing_of = |(word, entry): &(usize, Entry<'_>)| {
             let place = entry.place()?.clone();
@@ -47,7 +54,13 @@ impl ColdRead {
         let hot = found.iter().filter(|(_, entry)| entry.is_string() && entry.place().is_none());
         let hot_bytes = hot.map(|(_, entry)| entry.value_len()).filter(|bytes| *bytes <= SPILLED_BYTES_MAX).sum();
         time.marking.untouched = true;
-        Job::of_cold(Self { function, words: args.to_owned_words(), time, bucket, missing, bytes, hot_bytes })
+        let words = args.to_owned_words();
+        Job::of_cold(Self { function, words, time, bucket, missing, bytes, hot_bytes, repeated_bytes })
+    }
+
+    /// About how much memory a reply of all its strings holds.
+    pub fn reply_bytes(&self) -> usize {
+        self.bytes + self.hot_bytes + self.repeated_bytes
     }
 
     /// None once the strings are filled in.
@@ -60,11 +73,6 @@ impl ColdRead {
         for (Missing { word, returns_to_memory, .. }, value) in self.missing.drain(..).zip(values) {
             self.bucket.fill_in(&self.words.args()[word], value, returns_to_memory);
         }
-    }
-
-    /// Copies up to `hot_bytes`, so that the keyspace's strings can move or be freed. This may take long.
-    pub fn gather_hot_strings(&mut self) {
-        self.bucket.gather_strings();
     }
 
     /// Whether [`Self::answer`] is short enough for a worker, and needs no meter.

@@ -5,17 +5,17 @@
 use kvorum_keyspace::Time;
 
 use crate::batch::keyed_step::{LocalRead, read_from};
-use crate::batch::large_reads::within_room;
+use crate::batch::large_reads::{bytes_of_job, within_room};
 use crate::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
 use crate::client::ReplyLocation;
 
 impl RequestBatch {
     /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
     pub fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
-        let (mark, marking) = (pass.reply.total_len(), pass.session.marking(pass.shared));
-        let (mut ran, mut answered, mut declined, mut cold_bytes) = (0, 0, 0, 0);
+        let (mark, marking) = (pass.reply.total_len(), self.marking(pass));
+        let (mut ran, mut answered, mut declined, mut job_bytes) = (0, 0, 0, 0);
         for (index, step) in self.steps.iter_mut().enumerate() {
-            if pass.reply.total_len() - mark + cold_bytes > LOCAL_BYTES_MAX {
+            if pass.reply.total_len() - mark + job_bytes > LOCAL_BYTES_MAX {
                 break;
             }
             ran += 1;
@@ -36,7 +36,7 @@ impl RequestBatch {
             match read {
                 Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
                 Some(LocalRead::Compute(mut job)) => {
-                    cold_bytes += job.cold_read().map_or(0, |read| read.bytes);
+                    job_bytes += bytes_of_job(&mut job);
                     self.jobs.push(Job { step: index, job });
                 }
                 // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a

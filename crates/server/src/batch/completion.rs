@@ -32,12 +32,12 @@ impl RequestBatch {
             }
             let began = deadline.has_begun().then(Instant::now);
             let forwarded = if self.has_forwarded { Box::pin(self.forward(pass)).await } else { Vec::new() };
-            let has_answers = self.submit(pass.session).await;
-            self.finish_jobs(pass).await;
+            let has_answers = self.answer_locally(pass).await;
             if (!forwarded.is_empty() && Box::pin(self.await_forwarded(forwarded, pass)).await) || has_answers {
                 // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
                 (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
             }
+            self.cut.take().into_iter().for_each(|cut| self.steps.truncate(cut));
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
             if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
@@ -65,8 +65,22 @@ impl RequestBatch {
     pub async fn settle_once(&mut self, pass: &mut Pass<'_>) {
         self.dispel_doubts(pass, &mut Deadline::default()).await;
         self.mark(pass);
-        self.submit(pass.session).await;
-        self.finish_jobs(pass).await;
+        self.answer_locally(pass).await;
+        self.cut.take().into_iter().for_each(|cut| self.steps.truncate(cut));
+    }
+
+    /// Finishes the jobs and the chunks. Returns whether a chunk has answered any step.
+    ///
+    /// § The jobs so far go first. A write may wait for memory, and for the very records that they hold.
+    async fn answer_locally(&mut self, pass: &mut Pass<'_>) -> bool {
+        if !self.jobs.is_empty() {
+            Box::pin(self.finish_jobs(pass)).await;
+        }
+        let has_answers = self.submit(pass.session).await;
+        if !self.jobs.is_empty() {
+            Box::pin(self.finish_jobs(pass)).await;
+        }
+        has_answers
     }
 
     /// § Runs one ReadIndex per doubtful group *before* its chunk is submitted, because reads that precede the

@@ -9,12 +9,13 @@ use kvorum_group::OUTCOME_BYTES_MAX;
 use kvorum_protocol::REPLY_BYTES_MAX;
 use kvorum_raft::CHANNEL_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::Grant;
 
 use crate::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::client::ReplyLocation;
 use crate::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
 use crate::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
-use crate::state::ADMITTED_BYTES_MIN;
+use crate::state::{ADMITTED_BYTES_MIN, Reservation};
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -45,6 +46,26 @@ impl RequestBatch {
     /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
     /// `whole_bytes_max` are left to be pulled.
     pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: impl Fn() -> usize) -> BatchReplies {
+        let _grant = loop {
+            let grant = self.attempt(pass).await;
+            self.reservation = None;
+            // Replies to earlier steps leave first, and the origin then sends the read again.
+            let Some(shortage) = self.shortage.take().filter(|_| self.steps.is_empty()) else { break grant };
+            pass.reply.truncate(0);
+            self.reservation = Some(Box::new(Box::pin(Reservation::wait(&pass.session.client, shortage)).await));
+        };
+        self.note_slot_requests(Boottime::now(), pass.shared);
+        // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
+        let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
+        let is_gathered =
+            self.loads.iter().any(|load| load.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
+        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max() });
+        self.clear();
+        replies
+    }
+
+    /// Returns the grant for the replies of the writes.
+    async fn attempt(&mut self, pass: &mut Pass<'_>) -> Option<Grant> {
         // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.routes.version();
@@ -62,26 +83,19 @@ impl RequestBatch {
         let began = pass.shared.hot_keys.is_on().then(Boottime::now);
         let mut ran = self.begin(pass);
         let worked = began.map(|began| Boottime::now().saturating_since(began));
-        if pass.reply.len() >= ADMITTED_BYTES_MIN {
+        if pass.reply.total_len() >= ADMITTED_BYTES_MIN {
             ran = Box::pin(self.admit_last_read(ran, pass)).await;
         }
         self.steps.truncate(ran);
         if let Some(worked) = worked {
             self.note_forwarded_time(worked, pass);
         }
-        let _grant = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
+        let grant = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);
         }
-        self.note_slot_requests(Boottime::now(), pass.shared);
-        // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
-        let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
-        let is_gathered =
-            self.loads.iter().any(|load| load.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
-        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max() });
-        self.clear();
-        replies
+        grant
     }
 
     fn collect_forwarded(&mut self, pass: &Pass<'_>) {

@@ -16,12 +16,12 @@ use kvorum_topology::NodeId;
 use smallvec::SmallVec;
 
 use crate::batch::keyed_step::{KeyedOutcome, KeyedStep, Lease, run_keyed};
-use crate::batch::large_reads::within_room;
+use crate::batch::large_reads::{bytes_of_job, later_words_of, within_room};
 use crate::batch::long_replies::LongReplies;
 use crate::client::{Cueing, ReplyLocation, Session};
 use crate::commands::{self, CommandContext};
 use crate::dispatch::Keyed;
-use crate::state::Shared;
+use crate::state::{Reservation, Shared, Shortage};
 
 /// A batch ends when it has this many requests, ...
 pub const STEP_COUNT_MAX: usize = 1024;
@@ -29,7 +29,7 @@ pub const STEP_COUNT_MAX: usize = 1024;
 pub const LOCAL_BYTES_MAX: usize = 256 << 10;
 /// ... or it has this many words of reads whose replies come later and are of unknown size. Large values in those
 /// replies are copied as the client reads them.
-const LATER_WORDS_MAX: usize = 256;
+pub(super) const LATER_WORDS_MAX: usize = 256;
 /// A chunk's replies are all built at apply, where they cannot wait for the client. So the size of the collections that
 /// its writes return, divided by this, counts towards the chunk's size.
 const LISTED_PART: usize = 8;
@@ -39,8 +39,8 @@ const LISTED_ALONE_BYTES: usize = LISTED_PART * CHUNK_BYTES_MAX;
 /// adds this much to the chunk's size.
 const FREE_WORDS: usize = 64;
 const WORD_BYTES: usize = 24;
-/// Cold strings count so many times towards the chunk's size, which bounds them like local replies.
-const COLD_FACTOR: usize = CHUNK_BYTES_MAX / LOCAL_BYTES_MAX;
+/// Jobs count so many times towards the chunk's size, which bounds them like local replies.
+const JOB_FACTOR: usize = CHUNK_BYTES_MAX / LOCAL_BYTES_MAX;
 /// The memory of more keys would leave the processor's cache before its turn.
 const WARMED_STEPS_MAX: usize = 128;
 
@@ -139,6 +139,11 @@ pub struct RequestBatch {
     pub has_trailing: bool,
     /// About how large the replies of its writes will be.
     pub listed_bytes: usize,
+    /// The steps from this one on are left for the next batch, once the calls and chunks under way are answered.
+    pub(super) cut: Option<usize>,
+    /// What the first of those steps has to wait for, and then what it has got. Both outlast `clear`.
+    pub shortage: Option<Shortage>,
+    pub reservation: Option<Box<Reservation>>,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
     first_open_load: usize,
 }
@@ -235,7 +240,7 @@ impl RequestBatch {
         let end = pass.reply.total_len() + pass.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let (mut ran, step_count, now) = (0, self.steps.len(), Boottime::now());
-        let mut marking = pass.session.marking(pass.shared);
+        let mut marking = self.marking(pass);
         let cueing = pass.session.cueing(pass.shared);
         for index in steps {
             if pass.reply.total_len() > end || chunk_bytes > CHUNK_BYTES_MAX || later_words >= LATER_WORDS_MAX {
@@ -283,11 +288,13 @@ impl RequestBatch {
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {
-                            later_words += if matches!(target.row.run, Run::Read(_)) { words } else { 0 };
+                            if matches!(target.row.run, Run::Read(_)) {
+                                later_words += later_words_of(target.row, &args, load);
+                            }
                             continue;
                         }
                         KeyedOutcome::Compute(mut job) => {
-                            chunk_bytes += job.cold_read().map_or(0, |read| COLD_FACTOR * read.bytes);
+                            chunk_bytes += JOB_FACTOR * bytes_of_job(&mut job);
                             self.jobs.push(Job { step: index, job });
                             continue;
                         }

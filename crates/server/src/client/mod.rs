@@ -20,9 +20,8 @@ mod tracking;
 mod transaction;
 mod write_sampler;
 
-pub(crate) use computing::append_long;
 pub use computing::compute_reply;
-pub(crate) use fetching::fetch_ahead;
+pub(crate) use computing::{Admitted, append_long};
 pub(crate) use key_mix::KeyMix;
 pub use notifications::notify_clients;
 pub(crate) use output::growing_reply_bytes_max;

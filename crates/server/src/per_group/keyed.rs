@@ -3,8 +3,6 @@
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
 //! atomic.
 
-use std::sync::atomic::Ordering;
-
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::OpWriter;
 use kvorum_command::{Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
@@ -14,11 +12,11 @@ use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::client::{Session, compute_reply, fetch_ahead};
+use crate::client::{Admitted, Session};
 use crate::leader::refusal_at;
 use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
-use crate::state::{Shared, Use};
+use crate::state::{ADMITTED_BYTES_MIN, Refusal, Reservation, Shared, Use};
 
 /// How the replies of a command's parts are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -174,6 +172,7 @@ async fn plan_write(
     }
 }
 
+/// § A read without room drops its values, and runs again when it has room; see `state/budget/reads.rs`.
 async fn read(
     shared: &Shared,
     session: &mut Session,
@@ -181,11 +180,40 @@ async fn read(
     target: Target,
     args: &Args<'_>,
 ) -> Result<BytesMut, Failure> {
+    let (mut marking, mut reserved) = (session.marking(shared), None);
+    loop {
+        let shortage = match take_values(shared, session, group, target, args, marking).await? {
+            (_, Some(mut job)) => {
+                let jobs = std::slice::from_mut(&mut job);
+                match Admitted::first_of(jobs, reserved.take(), shared, &session.client.account).await {
+                    Ok(admitted) => return compute(shared, session, job, admitted).await,
+                    Err(shortage) => shortage,
+                }
+            }
+            (replies, None) => match replies.total_len_of(&(0..replies.bytes().len())) {
+                ..ADMITTED_BYTES_MIN => return Ok(filled_in(replies)),
+                bytes => match session.client.account.admit_read(bytes, reserved.take()) {
+                    Ok(_grant) => return Ok(filled_in(replies)),
+                    Err(Refusal::NoMemory) => return Err(WireError::NoMemoryLeft.into()),
+                    Err(Refusal::Deferred(shortage)) => shortage,
+                },
+            },
+        };
+        reserved = Some(Box::pin(Reservation::wait(&session.client, shortage)).await);
+        marking.untouched = true;
+    }
+}
+
+/// The read's reply with its large values still shared, or the job that will write it.
+async fn take_values(
+    shared: &Shared,
+    session: &mut Session,
+    group: &Group,
+    target: Target,
+    args: &Args<'_>,
+    marking: Marking,
+) -> Result<(Replies, Option<Box<Job>>), Failure> {
     let (protocol, database) = (session.protocol, session.database);
-    let marking = Marking {
-        untouched: session.client.switches.no_touch.load(Ordering::Relaxed),
-        by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
-    };
     let cueing = session.cueing(shared);
     let read = |group: &Group| {
         // § A tracked key is registered before it is read.
@@ -206,11 +234,8 @@ async fn read(
         (Some(ReadOutcome::Done), reply) if reply.total_len() > REPLY_BYTES_MAX => {
             return Err(WireError::ReplyTooLarge.into());
         }
-        (Some(ReadOutcome::Done), mut reply) => {
-            let _grant = session.client.account.admit(reply.total_len(), 1).await.ok_or(WireError::NoMemoryLeft)?;
-            return Ok(reply.take());
-        }
-        (Some(ReadOutcome::Compute(job)), _) => return compute(shared, session, job).await,
+        (Some(ReadOutcome::Done), reply) => return Ok((reply.into_replies(), None)),
+        (Some(ReadOutcome::Compute(job)), _) => return Ok((Replies::default(), Some(job))),
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
         // deletion.
@@ -225,14 +250,7 @@ async fn read(
     }
     chunk.push_targeted_read(target, OwnedArgs::copy(args), marking);
     // A read has no effect, so it may be repeated whatever became of it.
-    match submit(session, group, chunk).await.map_err(|_| Failure::NotDone)? {
-        (_, Some(job)) => compute(shared, session, job).await,
-        (replies, None) => {
-            let bytes = replies.total_len_of(&(0..replies.bytes().len()));
-            let _grant = session.client.account.admit(bytes, 1).await.ok_or(WireError::NoMemoryLeft)?;
-            Ok(filled_in(replies))
-        }
-    }
+    submit(session, group, chunk).await.map_err(|_| Failure::NotDone)
 }
 
 fn filled_in(mut replies: Replies) -> BytesMut {
@@ -245,13 +263,12 @@ fn filled_in(mut replies: Replies) -> BytesMut {
 }
 
 /// Finishes a long read where it blocks nobody.
-async fn compute(shared: &Shared, session: &Session, mut job: Box<Job>) -> Result<BytesMut, Failure> {
-    let _room = Box::pin(fetch_ahead(vec![&mut *job], session)).await;
+async fn compute(shared: &Shared, session: &Session, job: Box<Job>, admitted: Admitted) -> Result<BytesMut, Failure> {
     let write = |reply: &mut Reply| {
         job.run(reply);
         reply.fill_in();
     };
-    compute_reply(write, shared, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
+    admitted.compute(write, shared, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
 }
 
 /// Like [`submit`], for a write that covers `slots`.

@@ -24,7 +24,7 @@ use crate::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, 
 use crate::commands::{self, CommandContext};
 use crate::dispatch::{Dispatch, Spare};
 use crate::leader::{Deadline, Detour, Subject, find_leader};
-use crate::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
+use crate::state::{ADMITTED_BYTES_MIN, Reservation, Shared, Shortage, Signal, Source};
 use crate::stats::{LatencyEvent, SlowCommand, Verdict};
 
 #[derive(Debug)]
@@ -130,10 +130,26 @@ impl Pipeline<'_, '_> {
             }
             self.output.account().release_replies();
             if next < self.requests.len() {
-                self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
+                self.make_room(&mut deadline).await?;
             }
         }
         Ok(Flow::Continue)
+    }
+
+    /// Waits until the next batch may run.
+    async fn make_room(&mut self, deadline: &mut Deadline) -> io::Result<()> {
+        let Some(shortage) = self.batch.shortage.take() else {
+            return self.output.make_room(self.shared.parameters.tunables().client_output_limit).await;
+        };
+        *deadline = Deadline::default();
+        Box::pin(self.reserve(shortage)).await
+    }
+
+    /// § Earlier replies are sent first, since they may take the room that the read waits for.
+    async fn reserve(&mut self, shortage: Shortage) -> io::Result<()> {
+        self.output.make_room(0).await?;
+        self.batch.reservation = Some(Box::new(Reservation::wait(&self.session.client, shortage).await));
+        Ok(())
     }
 
     /// Takes requests into the batch until one cannot be part of it. Returns how many were taken.
@@ -238,6 +254,7 @@ impl Pipeline<'_, '_> {
     /// Runs the batch and puts its replies in order. Returns how many requests it answered.
     async fn answer_batch(&mut self, deadline: &mut Deadline) -> io::Result<(usize, Flow)> {
         if self.batch.steps.is_empty() {
+            self.batch.reservation = None;
             return Ok((0, Flow::Continue));
         }
         let mut mark = self.output.reply.len();
@@ -251,7 +268,7 @@ impl Pipeline<'_, '_> {
         let began = Boottime::now();
         let mut answered = self.batch.begin(&mut pass);
         let worked = Boottime::now().saturating_since(began);
-        if pass.reply.len() - mark >= ADMITTED_BYTES_MIN {
+        if pass.reply.total_len() - mark >= ADMITTED_BYTES_MIN {
             answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
         }
         self.batch.steps.truncate(answered);
@@ -261,7 +278,7 @@ impl Pipeline<'_, '_> {
             self.batch.note_writes(self.session);
             self.note_commit(began);
         }
-        drop(grant);
+        drop((grant, self.batch.reservation.take()));
         if self.batch.has_trailing {
             let Self { shared, session, output, requests, bytes, batch } = self;
             batch.run_trailing(&mut Pass { shared, session, reply: &mut output.reply, requests, bytes });

@@ -44,8 +44,8 @@ mod users;
 mod watched_keys;
 
 pub(crate) use budget::{
-    ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, LARGE_BYTES_MIN, Meter, Need, Registration, RequestGrant,
-    SOCKET_BYTES, Use,
+    ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction, LARGE_BYTES_MIN, Meter, Need, Refusal, Registration,
+    RequestGrant, Reservation, SOCKET_BYTES, Shortage, Use,
 };
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub(crate) use departures::Departure;

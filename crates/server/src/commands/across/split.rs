@@ -14,7 +14,12 @@ use crate::state::Use;
 /// Answers a command that has a [`Merge`], with any number of groups.
 pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let mark = context.reply.len();
-    match answer(row, args, context).await {
+    let answered = if matches!(Merge::of(row), Some(Merge::Values | Merge::ValuesAtPath)) {
+        answer_within_room(row, args, context).await
+    } else {
+        answer(row, args, context).await
+    };
+    match answered {
         Ok(()) => (),
         Err(WriteError::Refused(error)) => {
             context.reply.truncate(mark);
@@ -23,6 +28,28 @@ pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut Command
         Err(WriteError::Unknown) => return Flow::Close,
     }
     Flow::Continue
+}
+
+/// § A read that lacks room for one part drops the others, and runs again in a turn of its own. Otherwise a crowd of
+/// such reads would fill the memory with parts, and leave none of them room to finish.
+async fn answer_within_room(
+    row: &'static Row,
+    args: &Args<'_>,
+    context: &mut CommandContext<'_>,
+) -> Result<(), WriteError> {
+    // Dropping a call ends its remote session, and the watches in it.
+    let (client, has_watches) = (context.session.client.clone(), context.session.watched.is_some());
+    tokio::select! {
+        biased;
+        answered = answer(row, args, context) => match answered {
+            Err(WriteError::Refused(WireError::NoMemoryLeft)) => (),
+            Ok(()) | Err(WriteError::Refused(_) | WriteError::Unknown) => return answered,
+        },
+        () = client.account.lacks_room(), if !has_watches => (),
+    }
+    client.account.release_replies();
+    let _turn = client.account.wait_to_gather().await;
+    answer(row, args, context).await
 }
 
 async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WriteError> {

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use kvorum_protocol::ReplyMeter;
+use kvorum_runtime::ledger::Grant;
+use parking_lot::Mutex;
 
 use crate::state::budget::account::{Buffer, CROWDED_INTERVAL};
 use crate::state::budget::room::PATIENCE;
@@ -26,14 +28,25 @@ const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
 #[derive(Debug)]
 pub struct Meter {
     client: Arc<Client>,
+    /// What is left of the grant of a read that was admitted with its size. § Such a read waits for no other client,
+    /// since the others may be waiting for the strings that it holds.
+    grant: Option<Mutex<Grant>>,
     has_turn: AtomicBool,
     /// How often it has waited for other clients, in all its steps.
     rest_count: AtomicU32,
 }
 
 impl Meter {
-    pub fn new(client: Arc<Client>) -> Self {
-        Self { client, has_turn: AtomicBool::new(false), rest_count: AtomicU32::new(0) }
+    pub fn new(client: Arc<Client>, grant: Option<Grant>) -> Self {
+        Self { client, grant: grant.map(Mutex::new), has_turn: AtomicBool::new(false), rest_count: AtomicU32::new(0) }
+    }
+
+    /// Takes as much of `bytes` as it can from the grant, and returns the rest.
+    fn spend_grant(&self, bytes: usize) -> usize {
+        let Some(mut grant) = self.grant.as_ref().map(Mutex::lock) else { return bytes };
+        let granted_bytes = grant.bytes();
+        grant.try_resize(granted_bytes.saturating_sub(bytes as u64));
+        bytes.saturating_sub(granted_bytes as usize)
     }
 
     /// Whether the reply may grow to `bytes` now.
@@ -55,8 +68,10 @@ impl Meter {
 impl ReplyMeter for Meter {
     fn add(&self, bytes: usize) -> bool {
         let (account, mut waited) = (&self.client.account, CROWDED_INTERVAL * self.rest_count.load(Relaxed));
+        let bytes = self.spend_grant(bytes);
         let total = account.bytes_in(Buffer::Building) + bytes;
-        while total > account.budget().bytes_max() / LARGE_PART && !self.may_grow(total, waited) && waited < WAIT_MAX {
+        let must_share = || self.grant.is_none() && total > account.budget().bytes_max() / LARGE_PART;
+        while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX {
             account.budget().is_contended.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
             self.rest_count.fetch_add(1, Relaxed);

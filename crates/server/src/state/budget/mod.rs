@@ -2,7 +2,7 @@
 //!
 //! `account` counts what each client holds, and makes large requests and replies wait while the node is at the limit.
 //! `eviction` then closes the clients that hold the most without making progress. `meter` counts a computed reply
-//! while it is built.
+//! while it is built, and `reads` lets a read wait without its records.
 //!
 //! `room` lowers the limit to what the node's ledger has free. Large requests (`requests`) and large replies also ask
 //! the ledger itself, from which no client is exempt. A `lane` orders waiting requests. `responses` bounds what is
@@ -21,6 +21,7 @@ mod account;
 mod eviction;
 mod lane;
 mod meter;
+mod reads;
 mod registration;
 mod requests;
 mod responses;
@@ -29,6 +30,7 @@ mod room;
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
+pub(crate) use reads::{Refusal, Reservation, Shortage};
 pub(crate) use registration::Registration;
 pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestGrant};
 pub(crate) use room::Use;

@@ -12,6 +12,8 @@ use kvorum_group::ReplyRoom;
 use kvorum_runtime::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use tokio::time::Instant;
 
+use crate::state::budget::reads::ReadQueues;
+
 /// The least share, and the margin, as a part of the working room.
 const LEAST_PART: u64 = 8;
 /// A larger share is not tight, however large the node is.
@@ -19,12 +21,13 @@ const TIGHT_BYTES_MAX: u64 = 128 << 20;
 /// How long an asker waits for memory that may not come.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// How long it waits for memory that only gaps and other grants take.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(super) ledger: Arc<Ledger>,
     pub replies: Arc<ReplyRoom>,
+    pub(super) reads: ReadQueues,
     share_bytes: AtomicUsize,
     /// The requests under way in all lanes.
     pub(super) placed_bytes: AtomicUsize,
@@ -50,9 +53,9 @@ impl Default for Room {
 
 impl Room {
     pub(super) fn new(ledger: Arc<Ledger>) -> Self {
-        let (share_bytes, placed_bytes, is_tight, is_awaited) = Default::default();
+        let (reads, share_bytes, placed_bytes, is_tight, is_awaited) = Default::default();
         let replies = Arc::new(ReplyRoom::Refusable(ledger.clone()));
-        let room = Self { ledger, replies, share_bytes, placed_bytes, is_tight, is_awaited };
+        let room = Self { ledger, replies, reads, share_bytes, placed_bytes, is_tight, is_awaited };
         room.review(0);
         room
     }
@@ -116,12 +119,17 @@ impl Room {
         true
     }
 
+    /// False, and nothing changes, if the grant would take of the margin.
+    pub(super) fn try_resize(&self, grant: &mut Grant, bytes: u64) -> bool {
+        bytes <= grant.bytes() + self.spare_bytes() as u64 && grant.try_resize(bytes)
+    }
+
     /// Waits until the grant has `bytes`. § False means that they can never fit, or that nothing is evicted for them.
     /// Cancel-safe.
     pub(super) async fn resize(&self, grant: &mut Grant, bytes: u64, purpose: Use) -> bool {
         let began = Instant::now();
         let (mut give_up, mut least_data_bytes) = (began + PATIENCE, u64::MAX);
-        while bytes > grant.bytes() + self.spare_bytes() as u64 || !grant.try_resize(bytes) {
+        while !self.try_resize(grant, bytes) {
             let (balance, now) = (self.ledger.balance(), Instant::now());
             let room_bytes = balance.capacity_bytes + balance.working_bytes - self.least_bytes();
             let fits_beside_data = balance.data_bytes + bytes <= room_bytes;
