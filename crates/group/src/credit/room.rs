@@ -136,7 +136,8 @@ impl Room {
             _ if grows && !self.is_for_evaluation => OVERSHOOT_BYTES_MAX,
             _ => 2 * FREEING_BYTES_MAX,
         };
-        let room = if grows { self } else { self.for_freeing() };
+        // § Fetched strings stay until the sweep has taken them again, so entry after entry of RENAMEs would add up.
+        let room = if grows || own.fetched_bytes > 0 { self } else { self.for_freeing() };
         room.fits(peak) && lasting_bytes(peak) <= self.growth_bytes.saturating_add(overshoot_bytes)
     }
 
