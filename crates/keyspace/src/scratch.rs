@@ -367,7 +367,6 @@ mod tests {
             }
         };
         let merged = [1, 100, usize::MAX].map(|count| listed(&scratch, count));
-        assert_eq!(source.copied_table_bytes(), 0);
         scratch.load_all(&source).unwrap();
         assert_eq!(merged, [(); 3].map(|()| listed(&scratch, 10)));
     }

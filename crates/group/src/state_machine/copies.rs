@@ -1,7 +1,7 @@
 //! Makes room for what an entry copies of values that others hold (`command/copies.rs`). Hot path.
 //!
 //! § The holder of the old version pays. If the copies do not fit, each capture saves those values at once and passes
-//! them on first, a move that holds them ends, and apply waits. No new holder takes them meanwhile. This holds for
+//! them on first, a move sends them anew, and apply waits. No new holder takes them meanwhile. This holds for
 //! deletions too, and for the entries that a leader has admitted itself.
 //!
 //! § Apply waits only for captures and reads, and abandons the captures that exceed its patience. Other holders need

@@ -93,9 +93,10 @@ impl Reservation {
         matches!(self.ahead, Some((Share::All, _)))
     }
 
-    /// Ends [`Self::keep_ahead`]. The memory goes back at the next checkpoint.
+    /// Ends [`Self::keep_ahead`], and returns what is reserved beyond the allocations.
     pub fn end_ahead(&mut self) {
         (self.ahead, self.due_bytes) = (None, 0);
+        self.grant.record(self.used_bytes() - self.later_bytes);
     }
 
     /// Has a cache keep `bytes` free of data for this work; see [`Grant::evict_for`].
@@ -207,6 +208,6 @@ mod tests {
             assert_eq!(reservation.keep_ahead(share, bytes_max).div_ceil(MB), mib);
         }
         reservation.end_ahead();
-        assert!(reservation.reserve(0).is_some() && Grant::new(&ledger, Part::Clients).try_resize(29 * MB));
+        assert!(Grant::new(&ledger, Part::Clients).try_resize(29 * MB) && reservation.reserve(0).is_some());
     }
 }
