@@ -3,6 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `request_pipeline` | walking the requests, and forming batches of plain commands (`server/batch/`) |
+//! | `window` | how many requests the next batch may take |
 //! | `mixed_run` | collecting scripts and transactions with the commands around them, and sending their answers |
 //! | `round` | one attempt to have a run's requests evaluated, with one call for each group |
 //! | `transaction` | MULTI, queueing, and EXEC |
@@ -19,5 +20,6 @@ mod round;
 mod splitting;
 mod transaction;
 mod transaction_parts;
+mod window;
 
 pub use request_pipeline::Pipeline;

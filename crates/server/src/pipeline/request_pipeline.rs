@@ -18,12 +18,13 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 
 use crate::backup;
-use crate::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
+use crate::batch::{Pass, RequestBatch, Step, Task};
 use crate::blocking::BlockingCommand;
 use crate::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of};
 use crate::commands::{self, CommandContext};
 use crate::dispatch::{Dispatch, Spare};
 use crate::leader::{Deadline, Detour, Subject, find_leader};
+use crate::pipeline::window::Window;
 use crate::state::{ADMITTED_BYTES_MIN, Reservation, Shared, Shortage, Signal, Source};
 use crate::stats::{LatencyEvent, SlowCommand, Verdict};
 
@@ -62,11 +63,11 @@ impl Pipeline<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
     pub async fn run(mut self) -> io::Result<Flow> {
         let mut deadline = Deadline::default();
-        let mut next = 0;
+        let (mut next, mut window) = (0, Window::FULL);
         while next < self.requests.len() {
             self.session.refresh_permissions(self.shared);
             let excepted = self.session.has_caching_exception().then_some(next);
-            let (mut stop, mut collected) = self.collect(next);
+            let (mut stop, mut collected) = self.collect(next, window);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
                 (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
             }
@@ -80,6 +81,7 @@ impl Pipeline<'_, '_> {
             self.output.take_pushes(&self.session.client.mailbox);
             let (answered, flow) = self.answer_batch(&mut deadline).await?;
             next += answered;
+            window = if answered < collected { window.narrowed(answered) } else { window.widened() };
             if flow == Flow::Close {
                 return Ok(Flow::Close);
             }
@@ -156,22 +158,22 @@ impl Pipeline<'_, '_> {
     ///
     /// § All requests are routed by the same version of the routes. Otherwise, when a slot moves between two groups of
     /// this node, a later command could go to the new group while the old group refuses an earlier command.
-    fn collect(&mut self, from: usize) -> (Stop, usize) {
+    fn collect(&mut self, from: usize, window: Window) -> (Stop, usize) {
         loop {
             let version = self.shared.replication.routes.version();
-            let collected = self.collect_once(from);
+            let collected = self.collect_once(from, window);
             if version == self.shared.replication.routes.version() {
                 return collected;
             }
         }
     }
 
-    fn collect_once(&mut self, from: usize) -> (Stop, usize) {
+    fn collect_once(&mut self, from: usize, window: Window) -> (Stop, usize) {
         self.batch.clear();
         let paused = self.shared.pause.paused();
         let count_max = match self.session.reply_mode {
             _ if self.session.has_caching_exception() => 1,
-            ReplyMode::On | ReplyMode::Off => STEP_COUNT_MAX,
+            ReplyMode::On | ReplyMode::Off => window.step_count,
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
         let end = self.end_of_batch(from, count_max);
