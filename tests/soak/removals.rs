@@ -1,6 +1,6 @@
 //! Bulk deletes and trims on a full cluster: alone, in MULTI and in a script, and beside snapshots and backups.
 //!
-//! The data of one type consists of ten parts of numbered elements, and takes about an eighth of the limit. Each
+//! The data of one type consists of ten parts of numbered elements, and takes up to a fifth of the limit. Each
 //! removal takes one part's worth, and a new part replaces it. Unless keys may be evicted, exactly nine parts must be
 //! left after an acknowledged removal, and all ten after a refused one.
 
@@ -71,7 +71,8 @@ pub static DATA_TYPES: [DataType; 8] = [
     },
     DataType {
         name: "time series",
-        fill: "EVAL for~i=1,#ARGV~do~redis.call('TS.ADD',KEYS[1],ARGV[i],i/7,'ON_DUPLICATE','LAST')~end 1 {key}|{number}",
+        fill: "EVAL for~i=1,#ARGV~do~redis.call('TS.ADD',KEYS[1],ARGV[i],i/7,'ON_DUPLICATE','LAST')~end \
+               1 {key}|{number}",
         count: "TS.INFO {key}",
         removals: &["TS.DEL {key} 0 {number}"],
     },
@@ -82,7 +83,7 @@ const REFUSABLE: [&str; 5] = ["LPOP", "SPOP", "ZPOPMIN", "JSON.DEL", "JSON.ARRTR
 const PART_COUNT: usize = 10;
 const MEMBER_BYTES: usize = 200;
 /// The data has one element for so many bytes of the limit.
-const LIMIT_BYTES_PER_ELEMENT: usize = 2048;
+const LIMIT_BYTES_PER_ELEMENT: usize = 3072;
 const ELEMENTS_PER_REQUEST: usize = 500;
 const REQUESTS_PER_PIPELINE: usize = 16;
 /// This tag has key slot 0, whose bucket a snapshot captures first.
@@ -183,6 +184,8 @@ impl DataType {
         for request in delete("DEL", &list_keys(site, "KEYS", &format!("{key}*"))) {
             store(site, vec![encode(&request)]);
         }
+        // The next event is to meet a full cluster again.
+        site.wait_for_written(site.load.written_bytes() + (PART_COUNT * elements_per_part * MEMBER_BYTES) as u64);
     }
 }
 
