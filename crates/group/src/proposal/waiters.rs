@@ -138,6 +138,11 @@ impl Waiters {
         self.publish(&mut registry);
     }
 
+    /// Whether the wait ends unless an attempt that is under way takes something.
+    pub fn is_leaving(&self, id: WaiterId) -> bool {
+        self.registry.lock().waiters.get(&id).is_some_and(|waiter| waiter.is_leaving)
+    }
+
     /// The waiter's request as it would be tried next.
     pub fn request(&self, id: WaiterId) -> Option<BlockingRequest> {
         self.registry.lock().waiters.get(&id).map(|waiter| waiter.request.clone())
