@@ -152,7 +152,18 @@ impl Waiting {
         Need { peak, from: now + pause, is_large }
     }
 
+    /// § A blocking command whose time is up, or whose client has gone, does not wait on for its attempt.
+    fn end_withdrawn_attempts(&mut self) {
+        let waiters = &self.account.state.waiters;
+        let is_withdrawn =
+            |(one, _): &mut (Submission, Need)| one.chunk.waiter.is_some_and(|id| waiters.is_leaving(id));
+        for (Submission { chunk, outcome, .. }, _) in self.writes.extract_if(.., is_withdrawn) {
+            waiters.keep_waiting(chunk.waiter.expect("it is an attempt"), outcome, None);
+        }
+    }
+
     fn look(&mut self) -> Vec<Submission> {
+        self.end_withdrawn_attempts();
         let (group, now, leads) = (self.account.state.id, Instant::now(), *self.account.leads.borrow());
         let (mut room, mut bytes) = (self.memory.room(group), 0);
         let wait_max = if self.memory.can_evict_for_writes() { EVICTING_WAIT_MAX } else { WAIT_MAX };
