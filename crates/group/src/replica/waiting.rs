@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kvorum_command::WireError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -46,7 +47,8 @@ impl Group {
     /// Like [`Self::begin_waiting`], for a command that may have been forwarded with a ticket.
     ///
     /// § If `gone` ends before the first attempt does, that attempt is the last one. The next entry may follow at once,
-    /// and must not serve a client that has gone.
+    /// and must not serve a client that has gone. An attempt that is waiting for memory then does not run, and ends as
+    /// `FoundNothing` without a reply.
     #[doc(hidden)]
     pub async fn begin_waiting_for(
         &self,
@@ -58,7 +60,11 @@ impl Group {
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
         let mut chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
         chunk.mark(ticket, Bytes::new);
-        let since = Instant::now();
+        let (since, mut gone) = (Instant::now(), std::pin::pin!(gone.fuse()));
+        // § The caller may have no memory for the queues, which the attempt could join before the next look at `gone`.
+        if gone.as_mut().now_or_never().is_some() {
+            self.state.waiters.withdraw(id);
+        }
         waiting.outcome = self.liveness.in_time(since, self.queue.enqueue(chunk)).await.flatten();
         let outage = self.liveness.in_time(since, async {
             gone.await;

@@ -1,7 +1,8 @@
 //! Blocking commands: BLPOP and its kin, and XREAD and XREADGROUP with BLOCK.
 //!
 //! Such a command stands alone between two request batches. It waits among its group's waiters (`waiter.rs`), and is
-//! routed again when the leadership or the slot moves. Its timeout is kept here, on the client's node.
+//! routed again when the leadership or the slot moves. Its timeout is kept here, on the client's node, and counts
+//! from its arrival.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use kvorum_group::BlockingRequest;
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use tokio::time::Instant;
 
+use crate::blocking::patience::Patience;
 use crate::blocking::waiter::{Ending, Waited, Waiter};
 use crate::client::{Output, Session};
 use crate::leader::{Attempt, Leader, Retry};
@@ -46,8 +48,8 @@ impl BlockingCommand<'_, '_> {
     pub async fn run(&mut self, target: Target, args: &Args<'_>) -> Option<BytesMut> {
         let (shared, database, protocol) = (self.shared, self.session.database, self.session.protocol);
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
-        // Set by the first attempt that finds nothing. The inner `None` means no limit.
-        let mut timeout_at: Option<Option<Instant>> = None;
+        let patience = Patience::new(target.row, args);
+        let mut timeout_at = patience.timeout_at();
         let (mut retry, mut has_tried) = (Retry::new(shared), false);
         let error = loop {
             let detour = self.session.detour(target.row, target.key_slot, shared);
@@ -67,7 +69,7 @@ impl BlockingCommand<'_, '_> {
             }
             let begun = match &leader {
                 Ok(Leader::Local(group)) => {
-                    Waiter::begin_here(group, &mut request, shared, self.session, self.output.closed()).await
+                    Waiter::begin_here(group, &mut request, patience, shared, self.session, self.output.closed()).await
                 }
                 Ok(Leader::Remote(node)) => {
                     Waiter::begin_at(*node, &mut request, shared, self.session, self.output).await
@@ -80,14 +82,13 @@ impl BlockingCommand<'_, '_> {
             let (attempt, interruption) = match begun {
                 Err(attempt) => (attempt, None),
                 Ok(mut waiter) => {
-                    let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
-                    let timeout_at = *timeout_at.get_or_insert_with(|| Instant::now().checked_add(timeout?));
                     let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await;
                     retry.note_progress();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
             };
-            match (attempt, interruption) {
+            let is_late = timeout_at.is_some_and(|timeout_at| Instant::now() >= timeout_at);
+            match (attempt, interruption.or(is_late.then_some(Interruption::TimedOut))) {
                 (Attempt::Done(Waited::Served(reply)), _)
                 | (Attempt::Done(Waited::InVain(reply)), Some(Interruption::TimedOut)) => {
                     return Some(reply);
@@ -99,7 +100,7 @@ impl BlockingCommand<'_, '_> {
                 // From here on nothing was taken.
                 (_, Some(Interruption::Closed)) => return None,
                 (_, Some(Interruption::Refused)) => break WireError::Unblocked,
-                (_, Some(Interruption::TimedOut)) => timeout_at = Some(Some(Instant::now())),
+                (_, Some(Interruption::TimedOut)) => timeout_at = Some(Instant::now()),
                 (_, Some(Interruption::Rerouted) | None) => (),
             }
         };

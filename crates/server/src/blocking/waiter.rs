@@ -5,20 +5,24 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kvorum_command::{WireError, is_listed_closely, keys_of, listed_bytes};
 use kvorum_control::replication::Route;
-use kvorum_group::{BlockingRequest, ChunkOutcome, Group, Waiting};
+use kvorum_group::{BlockingRequest, ChunkOutcome, Group, NoLeader, Waiting};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Reply, Requests};
-use kvorum_runtime::ledger::ASKED_BYTES_MIN;
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
 use kvorum_topology::{GroupId, NodeId};
 
+use crate::blocking::patience::{Patience, may_find};
 use crate::client::{Output, Session, compute_reply};
 use crate::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
+use crate::per_group::read_leading;
 use crate::state::{Departure, Registration, Shared};
 
 /// What the queues of a key take if nobody else awaits it.
 const AWAITED_KEY_BYTES: usize = 2200;
+/// What a key takes in an attempt that joins no queue.
+const TRIED_KEY_BYTES: usize = 128;
 
 /// A command whose first attempt has found nothing.
 #[derive(Debug)]
@@ -66,6 +70,7 @@ impl<'g> Waiter<'g> {
     pub async fn begin_here(
         group: &'g Arc<Group>,
         request: &mut BlockingRequest,
+        patience: Patience,
         shared: &Shared,
         session: &mut Session,
         gone: impl Future<Output = ()>,
@@ -78,35 +83,39 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
-        let (count, name_bytes) = (keys_of(target.row, &request.args.args()).count(), request.args.args().span());
-        let keys = Registration {
-            count,
-            name_bytes,
-            entry_bytes: AWAITED_KEY_BYTES,
-            is_wait: true,
-            ..Registration::default()
-        };
-        let admission = async {
-            let for_queues = shared.clients.budget.admit_registration(keys).await?;
-            let bytes = listed_bytes(target.row, &request.args.args(), group.keyspace(), request.database);
-            let for_reply = if bytes as u64 >= ASKED_BYTES_MIN && is_listed_closely(target.row) {
-                Some(Box::pin(shared.clients.budget.grant_listed(bytes)).await.ok_or(WireError::NoMemoryLeft)?)
-            } else {
-                None
-            };
-            Ok::<_, WireError>((for_queues, for_reply))
-        };
-        let mut gone = std::pin::pin!(gone);
+        let (mut gone, asked) = (std::pin::pin!(gone), &*request);
         // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
-        let _grants = tokio::select! {
+        let (_grants, may_wait) = tokio::select! {
             biased;
-            grants = admission => grants.map_err(refused)?,
+            admitted = admit(group, asked, patience, shared) => admitted.map_err(refused)?,
             () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
         };
-        let mut waiting = group.begin_waiting_for(request.clone(), session.ticket, gone).await.map_err(refused)?;
-        let Some(timeout_ms) = waiting.timeout_ms else {
-            return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
+        let is_over = async {
+            if may_wait {
+                tokio::select! {
+                    biased;
+                    () = gone => (),
+                    () = patience.ends(group, asked) => (),
+                }
+            }
         };
+        let mut waiting = group.begin_waiting_for(asked.clone(), session.ticket, is_over).await.map_err(refused)?;
+        let Some(timeout_ms) = waiting.timeout_ms else {
+            return Err(match waiting.outcome().await {
+                // The attempt was still waiting for memory, and has not run.
+                ChunkOutcome::FoundNothing { timeout_reply } if timeout_reply.is_empty() => {
+                    let mut reply = Reply::new(asked.protocol);
+                    reply.null_array();
+                    match Box::pin(read_leading(group, |group| may_find(group, asked))).await {
+                        Ok(false) => Attempt::Done(Waited::InVain(reply.take())),
+                        Ok(true) => refused(WireError::NoMemoryLeft),
+                        Err(NoLeader) => Attempt::NotDone,
+                    }
+                }
+                outcome => attempt_of_outcome(outcome, group, shared, session).await,
+            });
+        };
+        debug_assert_eq!(timeout_ms, patience.timeout_ms, "{}", target.row.name);
         *request = waiting.request();
         let place = WaiterPlace::Here { group, leadership, is_write: target.code().is_some(), waiting };
         Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
@@ -222,6 +231,36 @@ impl Claim {
             self.departure = self.group.map(|group| shared.departures.begin(group, self.leader));
         }
     }
+}
+
+/// Waits for the memory of the command's queues and of its reply. Also returns whether the command may join its queues.
+/// If its time runs out before they have room, it makes one attempt without them.
+async fn admit(
+    group: &Group,
+    request: &BlockingRequest,
+    patience: Patience,
+    shared: &Shared,
+) -> Result<([Option<Grant>; 2], bool), WireError> {
+    let (budget, row, args) = (&shared.clients.budget, request.target.row, request.args.args());
+    let (count, name_bytes) = (keys_of(row, &args).count(), args.span());
+    let keys =
+        Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, is_wait: true, ..Registration::default() };
+    let at_once = |bytes| budget.grant_for_pop_at_once(bytes).ok_or(WireError::NoMemoryLeft);
+    let (for_keys, may_wait) = tokio::select! {
+        biased;
+        grant = budget.admit_registration(keys) => (grant?, true),
+        () = patience.times_out() => (Some(at_once(count * TRIED_KEY_BYTES + 2 * name_bytes)?), false),
+    };
+    let bytes = listed_bytes(row, &args, group.keyspace(), request.database);
+    if (bytes as u64) < ASKED_BYTES_MIN || !is_listed_closely(row) {
+        return Ok(([for_keys, None], may_wait));
+    }
+    let for_reply = tokio::select! {
+        biased;
+        grant = Box::pin(budget.grant_listed(bytes)) => grant.ok_or(WireError::NoMemoryLeft)?,
+        () = patience.ends(group, request) => at_once(bytes)?,
+    };
+    Ok(([for_keys, Some(for_reply)], may_wait))
 }
 
 /// Calls `closed` if the client closes its side before `work` ends. The work goes on, because a client that has closed

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::backup::serve_part;
 use crate::batch::{BatchReplies, Pass, RequestBatch};
-use crate::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
+use crate::blocking::{Patience, QUORUM_CHECK_INTERVAL, Waited, Waiter};
 use crate::client::{Session, offload_if_long};
 use crate::commands;
 use crate::evaluate::{Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose};
@@ -364,12 +364,13 @@ impl RemoteSession<'_> {
             Some(Err(error)) => return self.refused(&error),
             None => return not_done(),
         };
+        let patience = Patience::new(target.row, args);
         let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };
         let mut request =
             BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
         let mut is_unwatched = false;
         let gone = withdrawn(&mut self.channel, || is_unwatched = true);
-        let begun = Waiter::begin_here(&group, &mut request, shared, &mut self.session, gone).await;
+        let begun = Waiter::begin_here(&group, &mut request, patience, shared, &mut self.session, gone).await;
         if is_unwatched {
             self.session.watched = None;
         }

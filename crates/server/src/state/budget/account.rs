@@ -195,9 +195,14 @@ impl Budget {
         if grant.try_resize(bytes as u64) {
             return Some(grant);
         }
-        let for_freeing = || grant.try_resize_for_freeing(bytes as u64).then_some(grant);
+        self.grant(bytes, Use::Write).await.or_else(|| self.grant_for_pop_at_once(bytes))
+    }
+
+    /// What is left to [`Self::grant_listed`] when it can wait no longer.
+    pub(crate) fn grant_for_pop_at_once(&self, bytes: usize) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
         let of_reserve = || self.grant_of_reserve(bytes).filter(|_| bytes as u64 <= self.room.least_bytes());
-        self.grant(bytes, Use::Write).await.or_else(for_freeing).or_else(of_reserve)
+        grant.try_resize_for_freeing(bytes as u64).then_some(grant).or_else(of_reserve)
     }
 
     fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
