@@ -193,9 +193,11 @@ impl Waiting {
         let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
         let held_up = largest.filter(|need| need.is_large && now >= need.from + HELD_UP_MIN);
         let entry_bytes = held_up.map_or(0, |need| (wanted_bytes - need.peak.bytes()).saturating_sub(by_others_bytes));
-        // § Wants up to half of the working room evict nothing. That half is added only once, by whoever wants first.
-        let unevicted_bytes = (ledger.working_bytes() / 2).saturating_sub(by_others_bytes);
-        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(unevicted_bytes);
+        // § Wants up to half of the working room evict nothing, and that half is added only once. If a request has
+        // evicted beyond it already, its write may take another quarter.
+        let spared_bytes = by_others_bytes.min(ledger.working_bytes() / 4 * 3);
+        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(ledger.working_bytes() / 2);
+        let own_bytes = own_bytes.saturating_sub(spared_bytes);
         self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes));
         self.want.evict_for(self.own_wanted_bytes);
         if std::mem::replace(&mut self.wanted_bytes, wanted_bytes) != wanted_bytes {
