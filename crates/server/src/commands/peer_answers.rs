@@ -19,9 +19,9 @@ const SURVEYS_AT_ONCE: usize = 64;
 
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
-    let (mut questions, mut loads) = (shared.replication.peers.server_questions(), JoinSet::new());
-    let mut surveys = JoinSet::new();
-    let (flushes, scripts) = (&shared.script_flushes, &shared.scripts);
+    let mut questions = shared.replication.peers.server_questions();
+    let (mut loads, mut surveys) = (JoinSet::new(), JoinSet::new());
+    let (flushes, scripts, pubsub) = (&shared.script_flushes, &shared.scripts, &shared.pubsub);
     while let Some(asked) = questions.recv().await {
         let Ok(question) = postcard::from_bytes(&asked.body) else { continue };
         let answer = match question {
@@ -37,9 +37,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::Traffic => encode(&traffic::traffic_here(&shared)),
             Question::Commits => encode(&traffic::commits_here(&shared)),
-            Question::Audience { audience, kind, channel } => {
-                encode(&shared.pubsub.own_count(audience, kind, &channel))
-            }
+            Question::Audience { audience, kind, channel } => encode(&pubsub.own_count(audience, kind, &channel)),
             Question::Names { kind, pattern, after } => {
                 encode(&names_here(&shared, kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())
             }

@@ -62,8 +62,7 @@ pub(super) enum Stop {
 impl Pipeline<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
     pub async fn run(mut self) -> io::Result<Flow> {
-        let mut deadline = Deadline::default();
-        let (mut next, mut window) = (0, Window::FULL);
+        let (mut next, mut window, mut deadline) = (0, Window::FULL, Deadline::default());
         while next < self.requests.len() {
             self.session.refresh_permissions(self.shared);
             let excepted = self.session.has_caching_exception().then_some(next);

@@ -10,7 +10,7 @@ use kvorum_command::{FunctionCommand, FunctionError, WireError, open_libraries};
 use kvorum_control::replication::LibraryFailure;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_script::{Limits, ScriptError, Stop};
+use kvorum_script::{ScriptError, Stop};
 use kvorum_topology::{
     CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary,
 };

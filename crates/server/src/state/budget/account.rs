@@ -13,7 +13,7 @@ use kvorum_command::WireError;
 use kvorum_config::{ConfigTable, EvictionPolicy};
 use kvorum_protocol::Replies;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::ledger::{CONNECTION_BYTES, CountedConnection, Grant, Ledger};
+use kvorum_runtime::ledger::{CountedConnection, Grant, Ledger};
 use parking_lot::Mutex;
 
 use crate::state::budget::room::{Room, Use};
@@ -343,16 +343,6 @@ impl Account {
         self.add(Buffer::Replies, bytes);
         // The reply may be that of a committed write.
         self.budget.grant(copies * bytes, Use::Other).await.or_else(|| self.budget.grant_of_reserve(copies * bytes))
-    }
-
-    /// Like [`Self::admit`], for cold strings and their copies. § Unlike other small replies these take their memory
-    /// while they wait, so very many of them can add up.
-    pub(crate) async fn admit_fetch(&self, bytes: usize) -> Option<Grant> {
-        if (CONNECTION_BYTES as usize..ADMITTED_BYTES_MIN).contains(&bytes) {
-            self.wait_for_room().await;
-            self.add(Buffer::Replies, bytes);
-        }
-        self.admit(bytes, 2).await
     }
 
     /// For a request that has found the node short of memory. True the first time: the caller then discards its work,
