@@ -22,12 +22,12 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install 1.95 --profile minimal
-      - name: Run the tests of every tier
+      - name: Run the tests that do not depend on speed
         # Without CI=true, so that tests which need root or another server are skipped. `.ci/long` runs those.
         run: |
           unset CI
-          cargo +1.95 test --locked --profile checked --no-fail-fast --tests -- --include-ignored
-          cargo +1.95 test --locked --profile checked --doc
+          cargo +1.95 test --locked --profile checked --no-fail-fast
+          cargo +1.95 test --locked --profile checked --no-fail-fast -- --ignored ::ci_
 
   packages:
     needs: tests
