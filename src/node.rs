@@ -107,7 +107,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     platform::restore_process_name();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     if cfg!(debug_assertions) {
-        tracing::info!("this is an unoptimised build, up to ten times slower than one from `cargo build --release`");
+        tracing::info!("this is a debug build, up to ten times slower than one from `cargo build --release`");
     }
     surroundings::settle(&mut loaded)?;
     let rendered = kvorum_runtime::metrics::install();

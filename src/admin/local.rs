@@ -302,6 +302,9 @@ fn announce(plans: &[NodePlan], dir: &Path, given: &Config) {
         let proxy = proxies.first().map(|proxy| format!(" (proxy: {})", port_of(proxy))).unwrap_or_default();
         say(&format!("  Sentinel  ports {}{proxy}, master name {}", ports.join(" "), given.sentinel_name));
     }
+    if cfg!(debug_assertions) {
+        say("This is a debug build, up to ten times slower than one from `cargo run --release`.");
+    }
 }
 
 /// The flags with which redis-cli and the operator commands reach these nodes, each after a space.
