@@ -1,6 +1,9 @@
 # The pieces that run the workspace's own tests: the long tier, the simulation, and the tests that have a full size.
 
-pages=docs/operate/standby.md piece nodes check_long_tier
+piece nodes-units check_long_tier --suite units
+piece nodes-cluster check_long_tier --suite main cluster:: --skip an_arm_node_
+pages=docs/operate/standby.md piece nodes-others check_long_tier --suite main \
+  --skip cluster:: --skip soak::drift:: --skip the_control_finds
 piece simulation check_simulation
 piece tests-assertions check_faster_tiers
 piece tests-units check_full_size_units
@@ -12,11 +15,11 @@ piece tests-soak main_tests --test-threads=2 soak::cases::
 piece tests-spilling main_tests --test-threads=2 soak::spilling::
 piece tests-differential main_tests --test-threads=4 differential::
 
+# Usage: check_long_tier OPTION...; the pieces `soak-*`, `faults-memory` and `arm` run the tests that are left out.
 check_long_tier() {
   install_browser
-  step "the long tier, apart from the simulation"
-  # The pieces `soak-*`, `faults-memory` and `arm` run the tests that are left out here.
-  .ci/test --tier long --suite units --suite main --skip soak::drift:: --skip the_control_finds --skip an_arm_node_
+  step "the long tier: $*"
+  .ci/test --tier long "$@"
 }
 
 check_simulation() {
