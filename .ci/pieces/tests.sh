@@ -4,7 +4,9 @@ piece nodes-units check_long_tier --suite units
 piece nodes-cluster check_long_tier --suite main cluster:: --skip an_arm_node_
 pages=docs/operate/standby.md piece nodes-others check_long_tier --suite main \
   --skip cluster:: --skip soak::drift:: --skip the_control_finds
-piece simulation check_simulation
+piece simulation-scripts check_simulation replay::
+piece simulation-bugs check_simulation planted_bugs::
+piece simulation-seeds check_simulation --skip replay:: --skip planted_bugs::
 piece tests-assertions check_faster_tiers
 piece tests-units check_full_size_units
 piece tests-guarantees check_full_size tests/cluster/guarantees
@@ -23,8 +25,8 @@ check_long_tier() {
 }
 
 check_simulation() {
-  step "simulation"
-  tests/simulate
+  step "simulation: $*"
+  tests/simulate --only "$@"
 }
 
 check_faster_tiers() {

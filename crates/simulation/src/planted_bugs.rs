@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_runtime::planted::{Bug, plant};
+use parking_lot::Mutex;
 
 use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::cold_scripts::COLD_READS;
@@ -26,7 +27,7 @@ use crate::search_scripts::SEARCHES;
 use crate::shortage_scripts::MEMORY_SHORTAGE;
 use crate::silent_leader::SILENT_LEADER;
 use crate::standby_scripts::{STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_TAKE_OVER};
-use crate::total::{check, print};
+use crate::total::{check, in_parallel, print};
 use crate::world::run;
 
 const SEEDS_MAX: u64 = 40;
@@ -162,20 +163,20 @@ const QUICK_BUG: &str = "ReadOvertakesWrite";
 fn ci_every_planted_bug_is_found() {
     let named = std::env::var("KVORUM_SIMULATION_BUG").ok().or_else(|| (!is_long()).then(|| QUICK_BUG.to_owned()));
     let chosen = BUGS.iter().filter(|row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)));
-    let (mut missed, mut clean) = (Vec::new(), BTreeSet::new());
-    for row @ Row { bug, scenario, first, .. } in chosen {
+    let (missed, clean) = (Mutex::new(Vec::new()), Mutex::new(BTreeSet::new()));
+    in_parallel(chosen, |row @ Row { bug, scenario, first, .. }| {
         let mut seeds = (*first..=SEEDS_MAX).chain(1..*first);
         match seeds.find(|seed| is_found(row, *seed)) {
             // § An error shows the bug only if the same seed passes without it.
-            Some(seed) if clean.insert((scenario.name, seed)) => {
+            Some(seed) if clean.lock().insert((scenario.name, seed)) => {
                 plant(None);
                 check(seed, *scenario);
             }
             Some(_) => (),
-            None => missed.push(bug),
+            None => missed.lock().push(bug),
         }
-    }
-    plant(None);
+    });
+    let (missed, clean) = (missed.into_inner(), clean.into_inner());
     print();
     assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
     assert!(!clean.is_empty(), "no bug is named {named:?}");

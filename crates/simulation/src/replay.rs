@@ -2,7 +2,7 @@
 
 use crate::scenario::{Scenario, is_long};
 use crate::script_list::SCRIPTS;
-use crate::total::check;
+use crate::total::{check, in_parallel};
 use crate::world::trace_of_beginning;
 use crate::{bank_scripts, collection_scripts, eviction_scripts, memory_scripts};
 
@@ -30,8 +30,8 @@ fn no_script_breaks_an_invariant_or_goes_two_ways_from_one_seed() {
         true => check(1, script).sent_crc32,
         false => trace_of_beginning(1, script, BEGINNING_MS).unwrap(),
     };
-    for script in if is_long() { &SCRIPTS[..] } else { &KINDS } {
+    in_parallel(if is_long() { SCRIPTS.iter() } else { KINDS.iter() }, |script| {
         println!("replaying {}", script.name);
         assert_eq!(trace(*script), trace(*script), "{}", script.name);
-    }
+    });
 }

@@ -19,6 +19,17 @@ pub fn check(seed: u64, scenario: Scenario) -> Report {
     report
 }
 
+/// Calls `run` with each item, on all processors. Each simulation takes only one.
+pub fn in_parallel<T>(items: impl Iterator<Item = T> + Send, run: impl Fn(T) + Sync) {
+    let items = Mutex::new(items);
+    let next = || items.lock().next();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| std::iter::from_fn(&next).for_each(&run));
+        }
+    });
+}
+
 /// Sums up the runs of this process that have passed so far.
 pub fn print() {
     let (reports, mut faults) = (REPORTS.lock(), BTreeMap::<String, u64>::new());
