@@ -11,13 +11,11 @@ impl Keyspace {
     /// them too, and are not known here.
     #[doc(hidden)]
     pub fn has_old_versions(&self) -> bool {
-        !self.context.captures.is_empty()
-            || !self.context.backlogs.is_empty()
-            || self.has_much_garbage()
+        !self.context.captures.is_empty() || !self.context.backlogs.is_empty() || self.has_much_garbage()
     }
 
-    /// Has each capture pass the value on as soon as it can, and a move send it anew, instead of its changes. § No op may be applied
-    /// during this call.
+    /// Has each capture pass the value on as soon as it can, and a move send it anew, instead of its changes.
+    /// § No op may be applied during this call.
     #[doc(hidden)]
     pub fn ask_to_release(&self, KeyAddress { key_slot, database, hash }: KeyAddress) {
         self.read(key_slot, |outer| self.context.captures.save_now(outer, database, hash));
