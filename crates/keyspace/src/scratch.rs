@@ -23,8 +23,8 @@ use crate::transfer::Restored;
 #[derive(Debug)]
 pub struct Scratch {
     keyspace: Keyspace,
-    /// The hashes that were looked up in the source, found or not, each with the last entry that has loaded it. All keys
-    /// of one hash are loaded together, so that a deleted key costs no copy of its name.
+    /// The hashes that were looked up in the source, found or not, each with the last entry that has loaded it. All
+    /// keys of one hash are loaded together, so that a deleted key costs no copy of its name.
     loaded: BTreeMap<(KeySlot, u32), u64>,
     /// The key slots that share all their sub-tables with the source.
     shared: BTreeSet<KeySlot>,

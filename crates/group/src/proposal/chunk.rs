@@ -250,8 +250,8 @@ impl Chunk {
         self.with_requests(bytes, Requests::Plan(Box::new(plan), reach))
     }
 
-    /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops. The
-    /// chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
+    /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops.
+    /// The chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
     #[doc(hidden)]
     pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
         self.check_evaluation_level().ok()?;

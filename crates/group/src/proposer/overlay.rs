@@ -98,8 +98,8 @@ impl Overlay {
         }
     }
 
-    /// Empties the scratch keyspace if the ops of `submissions`, which were not run on it, change much of a value that it
-    /// shares. § They would have to copy that, and apply cannot wait for the proposer to let go.
+    /// Empties the scratch keyspace if the ops of `submissions`, which were not run on it, change much of a value that
+    /// it shares. § They would have to copy that, and apply cannot wait for the proposer to let go.
     #[inline]
     pub fn release_for(&mut self, submissions: &[Submission], state: &GroupState) {
         let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) else { return };
