@@ -19,7 +19,7 @@ use crate::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::per_group::asking::ask_each;
 use crate::per_group::keyed::Merge;
 use crate::per_group::question::{Covered, decode_answer};
-use crate::state::{Shared, Use};
+use crate::state::Shared;
 
 /// Why a write has not covered all its slots.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
         for (group, outcome) in ask_each(shared, session, questions, is_write, retry.deadline).await {
             // Decoding copies an answer. Queries have their own room, and the other answers are small.
             if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, Merge::of(row)) {
-                shared.clients.budget.admit_copies(reply.len(), Use::Other).await.map_err(WriteError::Refused)?;
+                session.client.account.admit_read_copies(reply.len()).await.map_err(WriteError::Refused)?;
             }
             match outcome {
                 Attempt::Done(reply) => match decode(reply).await {

@@ -139,7 +139,7 @@ pub(super) async fn run_command(
     let reply = if matches!(row.run, Run::Read(_)) {
         let reply = read(shared, session, group, target, &args).await?;
         // Encoding the answer copies it twice.
-        shared.clients.budget.admit_copies(2 * reply.len(), Use::Other).await?;
+        session.client.account.admit_read_copies(2 * reply.len()).await?;
         reply
     } else {
         let chunk = plan_write(shared, session, group, target, &args).await?;

@@ -9,7 +9,6 @@ use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
 use crate::client::Flow;
 use crate::commands::context::CommandContext;
 use crate::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
-use crate::state::Use;
 
 /// Answers a command that has a [`Merge`], with any number of groups.
 pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
@@ -79,7 +78,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
         Merge::Samples => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
         Merge::Values | Merge::ValuesAtPath => {
             let bytes = total_bytes(&parts).min(REPLY_BYTES_MAX) + size_of::<&[u8]>() * args.len();
-            context.shared.clients.budget.admit_copies(bytes, Use::Other).await.map_err(WriteError::Refused)?;
+            context.session.client.account.admit_read_copies(bytes).await.map_err(WriteError::Refused)?;
             merge_values(&keys(), &parts, context.reply).map_err(WriteError::Refused)?;
         }
     }

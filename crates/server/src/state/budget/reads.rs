@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
+use kvorum_command::WireError;
 use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -57,7 +58,15 @@ pub struct Reservation {
     pub has_pass: bool,
 }
 
+/// Counts a wait for room until it is dropped.
 struct Waiting<'a>(&'a Account);
+
+impl<'a> Waiting<'a> {
+    fn begin(account: &'a Account) -> Self {
+        account.room_waits.fetch_add(1, Relaxed);
+        Self(account)
+    }
+}
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -151,8 +160,7 @@ impl Account {
     /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
     async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
         let mut turn = pin!(queue.acquire());
-        self.room_waits.fetch_add(1, Relaxed);
-        let _wait = Waiting(self);
+        let _wait = Waiting::begin(self);
         loop {
             if let Ok(permit) = timeout(CROWDED_INTERVAL, &mut turn).await {
                 return permit.ok();
@@ -162,21 +170,43 @@ impl Account {
         }
     }
 
-    /// A read that fits the working room outlasts the usual patience while other clients hold that room.
-    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
-        let (budget, give_up) = (self.budget(), Instant::now() + WAIT_MAX);
-        let fits = bytes as u64 + budget.room.least_bytes() <= budget.room.ledger.working_bytes();
+    /// Waits for the memory of a further copy of a split read's values, which the caller makes at once.
+    pub(crate) async fn admit_read_copies(&self, bytes: usize) -> Result<(), WireError> {
+        if bytes < ADMITTED_BYTES_MIN {
+            return Ok(());
+        }
+        let (began, _wait) = (Instant::now(), Waiting::begin(self));
         loop {
-            let grant = budget
-                .grant(bytes, Use::Other)
-                .await
-                .or_else(|| (!budget.room.is_endangered_by(bytes)).then(|| budget.room.new_grant()));
-            let is_shared = budget.bytes() >= self.bytes() + ADMITTED_BYTES_MIN;
-            if grant.is_some() || !(fits && is_shared) || Instant::now() >= give_up {
+            let admitted = self.budget().admit_copies(bytes, Use::Other).await;
+            if admitted.is_ok() || !self.rests_for(bytes, began).await {
+                return admitted;
+            }
+        }
+    }
+
+    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
+        let (budget, began) = (self.budget(), Instant::now());
+        let of_reserve = || (!budget.room.is_endangered_by(bytes)).then(|| budget.room.new_grant());
+        loop {
+            let grant = budget.grant(bytes, Use::Other).await.or_else(of_reserve);
+            if grant.is_some() || !self.rests_for(bytes, began).await {
                 return grant;
             }
+        }
+    }
+
+    /// Whether to ask again after the usual patience. Within its capacity a node gets its working room back, from other
+    /// clients and from the allocator, so a read that fits there is not refused because that takes long.
+    async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
+        let room = &self.budget().room;
+        let balance = room.ledger.balance();
+        let may_come = bytes as u64 + room.least_bytes() <= balance.working_bytes
+            && balance.data_bytes <= balance.capacity_bytes
+            && began.elapsed() < WAIT_MAX;
+        if may_come {
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
+        may_come
     }
 }
 
