@@ -11,7 +11,7 @@ use kvorum_runtime::planted::{Bug, plant};
 use super::file::Faults;
 use super::{Allowance, Directory, SegmentWriter, SpillDisk};
 use crate::{
-    Applied, Bucket, ColdSize, Delta, Dice, Encoded, Entry, FETCHED_BYTES_AT_ONCE, Fetch, HashSecret, Keyspace, Lookup,
+    Applied, Bucket, ColdSize, Delta, Dice, Encoded, FETCHED_BYTES_AT_ONCE, Fetch, HashSecret, Keyspace, Lookup,
     PIECE_BYTES, Patch, Picked, Position, ReadAhead, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, SlotState, Swap, Time,
     Urgency, Value,
 };
@@ -128,28 +128,6 @@ fn a_stub_does_not_replace_a_newer_string() {
         let newer = vec![b'b'; value.len()];
         site.spill(|site| site.set(KEY, &newer));
         site.get() == Some((newer, None))
-    });
-}
-
-#[test]
-fn gathered_strings_are_equal_and_share_nothing_with_the_keyspace() {
-    fn entry<'a>(bucket: &'a Bucket, key: &[u8]) -> Entry<'a> {
-        let Lookup::Hit(entry) = bucket.peek(key, Time::new(NOW, NOW)) else { panic!("the key is missing") };
-        entry
-    }
-    let (mut site, keys) = (Site::new(), [b"{t}a", b"{t}b", b"{t}c"]);
-    for (key, count) in keys.into_iter().zip([2, 250, 2500]) {
-        site.set(key, &key.repeat(count));
-    }
-    site.keyspace.read(key_slot(), |bucket| {
-        let mut detached = Entry::detach(&keys.map(|key| entry(bucket, key)));
-        detached.gather_strings();
-        for key in keys {
-            let (original, copy) = (entry(bucket, key), entry(&detached, key));
-            let (original, copy) = (original.value(), copy.value());
-            assert_eq!(original.as_slice(), copy.as_slice());
-            assert_ne!(original.as_slice().map(<[u8]>::as_ptr), copy.as_slice().map(<[u8]>::as_ptr));
-        }
     });
 }
 

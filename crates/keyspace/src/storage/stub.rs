@@ -87,12 +87,6 @@ impl Record {
         Self { body, hash: self.hash, mark: self.mark.clone() }
     }
 
-    /// This string's record, with an equal `value` that is not copied however short it is.
-    pub(super) fn sharing(&self, value: Bytes) -> Self {
-        let big = Big { key: self.shared_key(), content: Content::String(value.into()), traits: self.traits() };
-        Self { body: Body::Large([Large::Big(Box::new(big))].into()), hash: self.hash, mark: self.mark.clone() }
-    }
-
     /// Whether this record is known to hold the string of `other`, without a read or a long comparison.
     pub(crate) fn has_string_of(&self, other: &Self) -> bool {
         if self.place().is_some() || other.place().is_some() {

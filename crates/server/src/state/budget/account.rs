@@ -205,7 +205,7 @@ impl Budget {
         grant.try_resize_for_freeing(bytes as u64).then_some(grant).or_else(of_reserve)
     }
 
-    fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
+    pub(super) fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
         (!self.room.is_endangered_by(bytes)).then(|| self.room.new_grant())
     }
 
@@ -253,6 +253,13 @@ impl Account {
     pub fn add(&self, buffer: Buffer, bytes: usize) {
         self.budget.bytes.fetch_add(bytes, Relaxed);
         self.buffers[buffer as usize].fetch_add(bytes, Relaxed);
+    }
+
+    /// The bytes may have been released with all others already.
+    pub(super) fn subtract(&self, buffer: Buffer, bytes: usize) {
+        let less = |before: usize| Some(before.saturating_sub(bytes));
+        let (Ok(before) | Err(before)) = self.buffers[buffer as usize].fetch_update(Relaxed, Relaxed, less);
+        self.budget.bytes.fetch_sub(before.min(bytes), Relaxed);
     }
 
     /// Counts `replies` in place of all that were admitted. A stored value counts once for the node, however many
@@ -410,7 +417,7 @@ impl Account {
 }
 
 impl<'a> Wait<'a> {
-    fn begin(count: &'a AtomicUsize) -> Self {
+    pub(super) fn begin(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Relaxed);
         Self(count)
     }

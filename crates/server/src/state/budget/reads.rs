@@ -14,7 +14,7 @@ use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use crate::state::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL};
+use crate::state::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
 use crate::state::budget::room::{Use, WAIT_MAX};
 use crate::state::clients::Client;
 
@@ -58,22 +58,6 @@ pub struct Reservation {
     pub has_pass: bool,
 }
 
-/// Counts a wait for room until it is dropped.
-struct Waiting<'a>(&'a Account);
-
-impl<'a> Waiting<'a> {
-    fn begin(account: &'a Account) -> Self {
-        account.room_waits.fetch_add(1, Relaxed);
-        Self(account)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.room_waits.fetch_sub(1, Relaxed);
-    }
-}
-
 impl Default for ReadQueues {
     fn default() -> Self {
         Self { local: Semaphore::new(1), remote: Semaphore::new(1), split: Semaphore::new(1) }
@@ -113,8 +97,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let account = &self.client.account;
-        account.add(Buffer::Reserved, self.bytes.min(account.bytes_in(Buffer::Reserved)).wrapping_neg());
+        self.client.account.subtract(Buffer::Reserved, self.bytes);
     }
 }
 
@@ -160,7 +143,7 @@ impl Account {
     /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
     async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
         let mut turn = pin!(queue.acquire());
-        let _wait = Waiting::begin(self);
+        let _wait = Wait::begin(&self.room_waits);
         loop {
             if let Ok(permit) = timeout(CROWDED_INTERVAL, &mut turn).await {
                 return permit.ok();
@@ -175,7 +158,7 @@ impl Account {
         if bytes < ADMITTED_BYTES_MIN {
             return Ok(());
         }
-        let (began, _wait) = (Instant::now(), Waiting::begin(self));
+        let (began, _wait) = (Instant::now(), Wait::begin(&self.room_waits));
         loop {
             let admitted = self.budget().admit_copies(bytes, Use::Other).await;
             if admitted.is_ok() || !self.rests_for(bytes, began).await {
@@ -186,9 +169,8 @@ impl Account {
 
     async fn grant_read(&self, bytes: usize) -> Option<Grant> {
         let (budget, began) = (self.budget(), Instant::now());
-        let of_reserve = || (!budget.room.is_endangered_by(bytes)).then(|| budget.room.new_grant());
         loop {
-            let grant = budget.grant(bytes, Use::Other).await.or_else(of_reserve);
+            let grant = budget.grant(bytes, Use::Other).await.or_else(|| budget.grant_of_reserve(bytes));
             if grant.is_some() || !self.rests_for(bytes, began).await {
                 return grant;
             }
