@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
+use kvorum_command::WireError;
 use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use crate::state::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL};
+use crate::state::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
 use crate::state::budget::room::{Use, WAIT_MAX};
 use crate::state::clients::Client;
 
@@ -57,14 +58,6 @@ pub struct Reservation {
     pub has_pass: bool,
 }
 
-struct Waiting<'a>(&'a Account);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.room_waits.fetch_sub(1, Relaxed);
-    }
-}
-
 impl Default for ReadQueues {
     fn default() -> Self {
         Self { local: Semaphore::new(1), remote: Semaphore::new(1), split: Semaphore::new(1) }
@@ -104,8 +97,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let account = &self.client.account;
-        account.add(Buffer::Reserved, self.bytes.min(account.bytes_in(Buffer::Reserved)).wrapping_neg());
+        self.client.account.subtract(Buffer::Reserved, self.bytes);
     }
 }
 
@@ -151,8 +143,7 @@ impl Account {
     /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
     async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
         let mut turn = pin!(queue.acquire());
-        self.room_waits.fetch_add(1, Relaxed);
-        let _wait = Waiting(self);
+        let _wait = Wait::begin(&self.room_waits);
         loop {
             if let Ok(permit) = timeout(CROWDED_INTERVAL, &mut turn).await {
                 return permit.ok();
@@ -162,21 +153,42 @@ impl Account {
         }
     }
 
-    /// A read that fits the working room outlasts the usual patience while other clients hold that room.
-    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
-        let (budget, give_up) = (self.budget(), Instant::now() + WAIT_MAX);
-        let fits = bytes as u64 + budget.room.least_bytes() <= budget.room.ledger.working_bytes();
+    /// Waits for the memory of a further copy of a split read's values, which the caller makes at once.
+    pub(crate) async fn admit_read_copies(&self, bytes: usize) -> Result<(), WireError> {
+        if bytes < ADMITTED_BYTES_MIN {
+            return Ok(());
+        }
+        let (began, _wait) = (Instant::now(), Wait::begin(&self.room_waits));
         loop {
-            let grant = budget
-                .grant(bytes, Use::Other)
-                .await
-                .or_else(|| (!budget.room.is_endangered_by(bytes)).then(|| budget.room.new_grant()));
-            let is_shared = budget.bytes() >= self.bytes() + ADMITTED_BYTES_MIN;
-            if grant.is_some() || !(fits && is_shared) || Instant::now() >= give_up {
+            let admitted = self.budget().admit_copies(bytes, Use::Other).await;
+            if admitted.is_ok() || !self.rests_for(bytes, began).await {
+                return admitted;
+            }
+        }
+    }
+
+    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
+        let (budget, began) = (self.budget(), Instant::now());
+        loop {
+            let grant = budget.grant(bytes, Use::Other).await.or_else(|| budget.grant_of_reserve(bytes));
+            if grant.is_some() || !self.rests_for(bytes, began).await {
                 return grant;
             }
+        }
+    }
+
+    /// Whether to ask again after the usual patience. Within its capacity a node gets its working room back, from other
+    /// clients and from the allocator, so a read that fits there is not refused because that takes long.
+    async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
+        let room = &self.budget().room;
+        let balance = room.ledger.balance();
+        let may_come = bytes as u64 + room.least_bytes() <= balance.working_bytes
+            && balance.data_bytes <= balance.capacity_bytes
+            && began.elapsed() < WAIT_MAX;
+        if may_come {
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
+        may_come
     }
 }
 
