@@ -12,7 +12,7 @@ use crate::{Copies, Forecast, Outline, Precision, table};
 
 /// No bound includes a reply, so an op that builds a longer one is not checked.
 const REPLY_BYTES_MAX: usize = 64 << 10;
-/// An event or an index's mark for one word, in a list that has just doubled. Both have limits of their own.
+/// An event or an index's mark for one word. Both have limits of their own.
 const NOTED_WORD_BYTES: u64 = 512;
 /// The scans that a snapshot begins ahead of an op on all buckets.
 const SCANS_BYTES: u64 = 16 << 20;

@@ -8,12 +8,11 @@
 //! context, and its changes are not changes of the keyspace.
 
 use std::any::Any;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
-use ahash::RandomState;
 use bytes::Bytes;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::planted::{self, Bug};
@@ -53,7 +52,8 @@ pub(super) struct Schemas {
 struct Marked {
     /// Sorted, and none starts with another.
     prefixes: Vec<Bytes>,
-    dirty: HashMap<Key, KeySlot, RandomState>,
+    /// A tree, since a hash table would take megabytes in the one write that doubles it, beyond that write's bound.
+    dirty: BTreeMap<Key, KeySlot>,
     stale: BTreeSet<KeySlot>,
 }
 
@@ -81,8 +81,8 @@ pub struct Backlog {
 }
 
 impl IndexMarks {
-    pub fn new(hasher: RandomState) -> Self {
-        let marked = Marked { prefixes: Vec::new(), dirty: HashMap::with_hasher(hasher), stale: BTreeSet::new() };
+    pub fn new() -> Self {
+        let marked = Marked { prefixes: Vec::new(), dirty: BTreeMap::new(), stale: BTreeSet::new() };
         Self {
             marked: Mutex::new(marked),
             count: 0.into(),
@@ -197,9 +197,7 @@ impl Keyspace {
         let mut marked = marks.marked.lock();
         marks.dirty_count.store(0, Relaxed);
         let bytes = marks.dirty_bytes.swap(0, Relaxed);
-        let dirty: Vec<_> = marked.dirty.drain().collect();
-        // Draining takes time by the capacity, which one burst must not raise for good.
-        marked.dirty.shrink_to(4 * dirty.len());
+        let dirty = std::mem::take(&mut marked.dirty).into_iter().collect();
         TakenMarks { count: marks.count.load(Relaxed), dirty, stale: std::mem::take(&mut marked.stale), bytes }
     }
 }

@@ -134,7 +134,7 @@ impl Context {
             backlogs: Backlogs::default(),
             journal: Journal::default(),
             cold: ColdContext::default(),
-            index_marks: IndexMarks::new(secret.hasher()),
+            index_marks: IndexMarks::new(),
             has_expiring_elements: AtomicBool::new(false),
             lookups: LookupCounts::default(),
             expired: AtomicU64::new(0),
