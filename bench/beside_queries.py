@@ -42,8 +42,8 @@ def get_p99_beside(query: str, port: int, seconds: float) -> float:
 
     def repeat() -> None:
         while not is_over.is_set():
-            if error := run_load(port, encode(*query.encode().split())).error:
-                sys.exit(f"bench: {query}: {error}")
+            if errors := run_load(port, encode(*query.encode().split())).errors:
+                sys.exit(f"bench: {query}: {errors[0]}")
 
     with ThreadPoolExecutor() as pool:
         repeating = pool.submit(repeat)

@@ -141,6 +141,16 @@ def measure(nodes: list[Node], run: Callable[[], Outcome]) -> Cost:
     return Cost(outcome, seconds, max(longest_stretch(node) for node in nodes), max(peaks), added_bytes)
 
 
+def fill(port: int, name: str, size: int, *, has_ballast: bool = False) -> None:
+    reads = READS[name]
+    setup = [encode(*reads.once.encode().split())] * bool(reads.once)
+    setup += expand(reads.setup or FAMILIES[name].setup, "bulk", size, BLOBS)
+    if has_ballast:
+        setup.append(ballast(FAMILIES[name]))
+    if errors := send(port, setup):
+        sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
+
+
 class Sweep:
     """The chosen loads of one family."""
 
@@ -185,12 +195,7 @@ class Sweep:
         return leader_first(nodes)
 
     def fill(self, port: int, size: int) -> None:
-        setup = [encode(*self.reads.once.encode().split())] * bool(self.reads.once)
-        setup += expand(self.reads.setup or FAMILIES[self.name].setup, "bulk", size, BLOBS)
-        if self.spills and size < self.size:
-            setup.append(ballast(FAMILIES[self.name]))
-        if errors := send(port, setup):
-            sys.exit(f"sweep: cannot set up {self.name}: {errors[0]}")
+        fill(port, self.name, size, has_ballast=self.spills and size < self.size)
 
     def time_a_tenth(self) -> dict[str, float]:
         """The leader's processor time for each load."""
