@@ -149,14 +149,13 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
     // Groups in memory take no notice of a full disk.
     let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
-    let identity = (file.record.node, file.record.key_state());
+    let (identity, timers) = ((file.record.node, file.record.key_state()), timers(config));
     let peers = transport_config(config, parameters.clone(), room.clone(), identity, &topology, disk.clone());
-    let (level, timers) = (peers.level.clone(), timers(config));
+    let (level, peers) = (peers.level.clone(), TransportConfig { workers: runtimes.clone(), ..peers });
     let memory = Arc::new(with_sweep(MemoryAccounts::new(parameters.clone(), level.clone()), config, storage)?);
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
-        let peers = TransportConfig { workers: runtimes.clone(), ..peers };
         let inbox = Arc::new(PeerInbox { hints, questions, connections, known: is_known });
         Transport::start_within(Some(memory.ledger.clone()), wire, peers, inbox)?
     };
