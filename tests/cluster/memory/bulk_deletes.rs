@@ -68,7 +68,7 @@ fn fill_cache(cluster: &Cluster) {
 fn fill_sorted_set(cluster: &Cluster) -> usize {
     let client = &mut connect(&cluster.nodes[0]);
     store_until(client, "ZADD z", |number| format!("{number} {number:0100}"), || false);
-    say(client, "ZCARD z").parse().unwrap()
+    say(client, "ZCARD z").parse().expect("a number")
 }
 
 fn check_alive_and_equal(cluster: &mut Cluster) {
@@ -87,11 +87,11 @@ fn check_flush_by_pattern(node_count: usize) {
     let mut cluster = start(node_count, LIMIT_MIB, "allkeys-lru");
     fill_cache(&cluster);
     let client = &mut connect(&cluster.nodes[node_count - 1]);
-    let before: usize = say(client, "DBSIZE").parse().unwrap();
+    let before: usize = say(client, "DBSIZE").parse().expect("a number");
     let reply = call(client, &["EVAL", FLUSH_BY_PATTERN, "0", "page:*"]);
     assert!(reply.parse::<usize>().is_ok_and(|count| count > before / 200), "{reply}");
     assert_eq!(say(client, "KEYS page:*"), "");
-    assert!(say(client, "DBSIZE").parse::<usize>().unwrap() > before / 10 * 9);
+    assert!(say(client, "DBSIZE").parse::<usize>().expect("a number") > before / 10 * 9);
     check_alive_and_equal(&mut cluster);
 }
 
@@ -119,7 +119,7 @@ fn check_drain(node_count: usize) {
         say(client, &format!("RPUSH bull:reports:wait {}", ids.join(" ")));
     }
     store_until(client, "MSET", |number| format!("other:{number} {payload}"), || false);
-    let before: usize = say(client, "DBSIZE").parse().unwrap();
+    let before: usize = say(client, "DBSIZE").parse().expect("a number");
     let client = &mut connect(&cluster.nodes[node_count - 1]);
     assert_eq!(call(client, &["EVAL", DRAIN, "1", "bull:reports:wait", "bull:reports:"]), JOB_COUNT.to_string());
     assert_eq!(say(client, "DBSIZE"), (before - JOB_COUNT - 1).to_string());
@@ -180,11 +180,11 @@ fn a_sorted_set_that_fills_three_stores_is_trimmed_in_every_form_that_fits() {
 fn begin_backup(cluster: &Cluster) -> (Connection, String) {
     let (mut reader, mut head) = (connect(&cluster.nodes[0]), String::new());
     assert_eq!(say(&mut reader, "REPLCONF capa eof rdb-only 1"), "OK");
-    reader.send(&["SYNC"]).unwrap();
+    reader.send(&["SYNC"]).expect("sends");
     while head.trim().is_empty() {
-        reader.reader().read_line(&mut head).unwrap();
+        reader.reader().read_line(&mut head).expect("reads");
     }
-    (reader, head.trim().strip_prefix("$EOF:").unwrap().to_owned())
+    (reader, head.trim().strip_prefix("$EOF:").expect("an end mark").to_owned())
 }
 
 fn check_trim_during_backup(node_count: usize) {
@@ -195,14 +195,14 @@ fn check_trim_during_backup(node_count: usize) {
 
     // A backup that is not read holds the set until it is abandoned.
     let ((mut reader, mark), mut file) = (begin_backup(&cluster), Vec::new());
-    assert_eq!(client.call(&trim(1)).unwrap().text(), step.to_string());
+    assert_eq!(client.call(&trim(1)).expect("a reply").text(), step.to_string());
     // The connection may end with a reset.
     let _ = reader.reader().read_to_end(&mut file);
     assert!(!file.ends_with(mark.as_bytes()));
 
     // One that is read may end first, and must then be of the time before the removal.
     let (mut reader, mark) = begin_backup(&cluster);
-    client.send(&trim(2)).unwrap();
+    client.send(&trim(2)).expect("sends");
     file.clear();
     let _ = reader.reader().read_to_end(&mut file);
     assert_eq!(receive(client), step.to_string());
@@ -227,10 +227,11 @@ fn check_large_transaction(node_count: usize) {
     let (leader, value) = (&cluster.nodes[0], "v".repeat(4096));
     let client = &mut connect(leader);
     store_until(client, "MSET", |number| format!("old:{number} {value}"), || info(leader, "evicted_keys") > 0);
-    let (key_count, evicted_before) = (say(client, "DBSIZE").parse::<usize>().unwrap(), info(leader, "evicted_keys"));
+    let (key_count, evicted_before) =
+        (say(client, "DBSIZE").parse::<usize>().expect("a number"), info(leader, "evicted_keys"));
     let sets = (0..5000).map(|number| encode(&["SET", &format!("new:{number}"), &value]));
     let requests: Vec<_> = [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect();
-    assert_eq!(exchange(client, &requests).last().unwrap().items().len(), 5000);
+    assert_eq!(exchange(client, &requests).last().expect("a reply").items().len(), 5000);
     let evicted_count = info(leader, "evicted_keys") - evicted_before;
     println!("{evicted_count} of {key_count} keys were evicted");
     assert!(evicted_count < key_count * 2 / 5, "{evicted_count} of {key_count}");

@@ -27,9 +27,9 @@ impl Neighbour {
     fn start(cgroup: &Path, mib: usize) -> Self {
         let mut command = Command::new("sh");
         command.args(["-c", ENTER]).arg(cgroup).args(["dd", "if=/dev/zero", "iflag=fullblock", &format!("bs={mib}M")]);
-        let mut neighbour = Self(command.stdout(Stdio::piped()).spawn().unwrap());
+        let mut neighbour = Self(command.stdout(Stdio::piped()).spawn().expect("starts"));
         // It writes once its buffer is full, and then blocks on the pipe.
-        neighbour.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        neighbour.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("reads");
         neighbour
     }
 }
@@ -71,7 +71,7 @@ fn mount_for(node: &mut Node, source: &Path, target: &str) -> bool {
         skip("root and `unshare`, for a mount namespace");
     }
     let script = format!(r#"mount --bind "$0" {target} && exec "$@""#);
-    prefix(node, &["unshare", "--mount", "sh", "-c", &script, source.to_str().unwrap()]);
+    prefix(node, &["unshare", "--mount", "sh", "-c", &script, source.to_str().expect("UTF-8")]);
     is_allowed
 }
 

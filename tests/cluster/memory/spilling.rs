@@ -92,7 +92,7 @@ fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
         let (first, stride) = if client % 10 == 9 { (CROWD_KEY_COUNT - 50, 1) } else { (client + 13 * round, 40) };
         let keys: Vec<_> = (0..50).map(|index| (first + index * stride) % CROWD_KEY_COUNT).collect();
         let words: Vec<_> = ["MGET".to_owned()].into_iter().chain(keys.iter().map(usize::to_string)).collect();
-        let write = (client % 5 == 0).then(|| encode(&["INCR", &own_key]));
+        let write = client.is_multiple_of(5).then(|| encode(&["INCR", &own_key]));
         let around = write.as_deref().unwrap_or_default();
         connection.send_raw(&[around, &encode(&words), around].concat()).expect("sends");
         let mut receive = || connection.receive().unwrap_or_else(|error| panic!("{error}\n{}", node.log_tail()));
@@ -100,7 +100,8 @@ fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
             (write.is_some().then(&mut receive), receive(), write.is_some().then(&mut receive));
         assert_eq!(values.items().len(), keys.len(), "{:.200}", values.text());
         assert!(values.items().iter().zip(keys).all(|(value, key)| *value == Reply::Bulk(value_of(key).into())));
-        let count = |number: usize| write.is_some().then(|| Reply::Integer((2 * round + number).try_into().unwrap()));
+        let count =
+            |number: usize| write.is_some().then(|| Reply::Integer((2 * round + number).try_into().expect("fits")));
         assert_eq!((before, after), (count(1), count(2)));
         done_count.fetch_add(1, Relaxed);
     }
