@@ -11,7 +11,6 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::hint::black_box;
-use std::marker::PhantomData;
 use std::sync::LazyLock;
 
 /// Counts what the wrapped allocator allocates and frees.
@@ -28,12 +27,11 @@ thread_local! {
 
 /// One thread's work from some moment on.
 ///
-/// § A span crosses no `await`, since the worker's other tasks would count too. It is not `Send`, so the compiler
-/// refuses a task that holds one there.
+/// § A span crosses no `await`, since the worker's other tasks would count too. clippy.toml refuses a task that
+/// holds one there. The type is `Send` because the public `Evaluation` contains it.
 #[derive(Debug)]
 pub struct Span {
     start_bytes: i64,
-    thread: PhantomData<*const ()>,
 }
 
 /// A span that also knows its peak, for checking bounds. Such spans may nest.
@@ -57,7 +55,7 @@ pub fn is_installed() -> bool {
 impl Span {
     #[inline]
     pub fn begin() -> Self {
-        Self { start_bytes: NET_BYTES.get(), thread: PhantomData }
+        Self { start_bytes: NET_BYTES.get() }
     }
 
     /// How much more is allocated than at the start; 0 if it is less.

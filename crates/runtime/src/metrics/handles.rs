@@ -106,6 +106,7 @@ pub struct GroupMetrics {
     pub replica_read_rounds: Counter,
     pub stamps_clamped: Counter,
     pub snapshots: Counter,
+    #[doc(hidden)]
     pub bounds_exceeded: Counter,
     pub slots: Gauge,
     pub lag_entries: Gauge,
