@@ -145,10 +145,8 @@ fn a_crowd_of_large_cold_reads_is_served_and_holds_up_no_small_write() {
 
 /// The crowd is spread over three nodes, and then goes through a proxy.
 fn check_crowd_on_three_nodes(group_count: &str) {
-    let mut cluster = Cluster::prepare(
-        3,
-        &[PLAIN, &AT_EASE, &["--storage", "memory", "--park-ms-max", "30000", "--groups", group_count]].concat(),
-    );
+    let mut cluster =
+        Cluster::prepare(3, &[PLAIN, &AT_EASE, &["--storage", "memory", "--groups", group_count]].concat());
     for node in &mut cluster.nodes {
         node.cgroup = Some(Cgroup::new(LIMIT_MIB));
         let_spill(node, "1gb");
