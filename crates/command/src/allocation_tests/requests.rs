@@ -18,7 +18,7 @@ pub const VALUES: &[(&str, &[&str])] = &[
     ("hash", &["HSET @h *20000(f# ~100) long ~2500000", "HPEXPIRE @h 900000 FIELDS 2 f1 f2"]),
     ("set", &["SADD @set *30000(#)", "SADD @other *2000(#~900) ~1500000", "SADD @ints *500(#)"]),
     ("zset", &["ZADD @z *25000(# m#)", "ZADD @zl *1000(# #~900) 5 ~1200000", "SADD @set *20000(#)"]),
-    ("geo", &["GEOADD @g *25000(13.# 38.# p#)"]),
+    ("geo", &["GEOADD @g *25000(13.# 38.# p#) 0 0 far"]),
     ("top-k", &["TOPK.RESERVE @k 20000 100000 2 0.9", "TOPK.RESERVE @few 2", "TOPK.ADD @few ~2000000"]),
     ("t-digest", &["TDIGEST.CREATE @d COMPRESSION 9000", "TDIGEST.ADD @d *54000(#)"]),
     (
@@ -156,6 +156,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "GEORADIUS @g 13 38 500 km ASC STORE|COUNT 10",
             "GEORADIUS @g 13 38 500 km STOREDIST @new",
             "GEOADD @g 13 38 new ; GEORADIUSBYMEMBER @g new 500 km ASC STORE @new",
+            "GEOADD @g 13 38 far ; GEOSEARCHSTORE @new @g FROMMEMBER far BYRADIUS 500 km ASC",
         ],
     ),
     (

@@ -75,6 +75,10 @@ impl<'a> Query<'a> {
         Some(Area { center, shape: self.shape.as_ref()?.0.clone() })
     }
 
+    pub fn is_around_member(&self) -> bool {
+        matches!(self.center, Some((Center::Member, _)))
+    }
+
     pub fn polygon(&self) -> Option<&Polygon> {
         if let Some((Shape::Polygon(polygon), _)) = &self.shape { Some(polygon) } else { None }
     }

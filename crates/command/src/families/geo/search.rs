@@ -160,9 +160,10 @@ fn write_peak(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option
     let first_key = if form == Form::SearchStore { args.next() } else { None };
     let source = args.next()?;
     let (zset, pending) = (sizing.collection::<SortedSet>(source), sizing.pending(source));
-    // If an op ahead may add the member at the center, any member may be found.
-    let found = Query::parse(args.clone(), form, zset.as_ref()).ok().filter(|_| !pending.is_replaced);
-    let query = Query::parse(args, form, None).ok()?;
+    let query = Query::parse(args.clone(), form, None).ok()?;
+    // § If an op ahead may add or move the member at the center, any member may be found.
+    let is_known = !pending.is_replaced && (!query.is_around_member() || pending.added.bytes == 0);
+    let found = Query::parse(args, form, zset.as_ref()).ok().filter(|_| is_known);
     let candidates = match (&found, &zset) {
         (Some(query), Some(zset)) => Search::new(query, zset).ok()?.candidates,
         (_, _) => std::iter::once(0..zset.as_ref().map_or(0, SortedSet::len)).collect(),
