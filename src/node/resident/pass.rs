@@ -94,6 +94,9 @@ impl Pass {
                     }
                 }
                 paused = Instant::now();
+                if !goes_on {
+                    group.log.defragment();
+                }
                 if !goes_on || !has_room || paused >= ends {
                     break;
                 }

@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
+use openraft::EntryPayload;
+
 use crate::log::format::payload;
 use crate::log::place::{Found, Piece, Place, SegmentFile};
-use crate::types::{Entry, LogId};
+use crate::types::{Batch, Entry, LogId};
 
 #[derive(Clone)]
 pub enum Held {
@@ -78,6 +80,12 @@ impl Held {
             Self::Here(here) if !matches!(here.1, Progress::Stays) => payload(&here.0).len() as u64,
             Self::Here(_) | Self::Near { .. } | Self::Far(_) => 0,
         }
+    }
+
+    /// The payload, if it is in memory.
+    pub fn batch_mut(&mut self) -> Option<&mut Batch> {
+        let Self::Here(here) = self else { return None };
+        if let EntryPayload::Normal(batch) = &mut here.0.payload { Some(batch) } else { None }
     }
 
     pub fn is_queued(&self) -> bool {

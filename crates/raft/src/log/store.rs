@@ -116,6 +116,12 @@ impl GroupLog {
         self.tail.lock().move_to_disk(Allowance { applied_bytes: 0, bytes: 0, large_bytes: 0 }, usize::MAX);
     }
 
+    /// Moves the entries in memory closer together.
+    #[doc(hidden)]
+    pub fn defragment(&self) {
+        self.tail.lock().defragment();
+    }
+
     /// Bytes of the entries that no snapshot covers.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.tail.lock().bytes_since_snapshot()

@@ -1,6 +1,9 @@
 //! One replica's log after its purge point: the newest entries in memory, and the disk locations of the rest. Hot path.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
 
 use crate::log::format::payload;
 use crate::log::held::Held;
@@ -19,6 +22,11 @@ const _: () = assert!(size_of::<Kept>() == 32);
 pub const LARGE_KEPT: usize = 8;
 /// Bytes of payloads in memory above which only the newest large entry stays: a value may have 512 MB.
 pub const LARGE_KEPT_BYTES: u64 = 64 << 20;
+/// The allocator keeps blocks of these sizes in pages of 4 MiB.
+const LARGE_PAGE_BLOCK_BYTES: RangeInclusive<usize> = (80 << 10)..=(512 << 10);
+/// A defragmentation looks at so many entries, and copies at most so many.
+const DEFRAGMENTED_ENTRIES_MAX: usize = 4096;
+const COPIED_ENTRIES_MAX: usize = 32;
 
 /// Bytes of payloads that a tail may keep in memory.
 #[derive(Debug, Clone, Copy)]
@@ -133,6 +141,15 @@ impl Tail {
         let keep_from = self.end_of(covered).saturating_sub(bytes);
         let count = self.entries.partition_point(|kept| kept.log_id().index < covered && kept.end <= keep_from);
         (count > 0).then(|| first + count.min(entries) as u64 - 1)
+    }
+
+    /// Copies the newest payloads that lie in the allocator's largest pages, so that they come to share a few pages.
+    /// Once the strings beside them have been evicted or spilled, 3 MB of entries can keep 40 MB resident.
+    pub fn defragment(&mut self) {
+        let newest = self.entries.iter_mut().rev().take(DEFRAGMENTED_ENTRIES_MAX);
+        let payloads = newest.filter_map(|kept| Some(&mut kept.held.batch_mut()?.0));
+        let scattered = payloads.filter(|bytes| LARGE_PAGE_BLOCK_BYTES.contains(&bytes.len()) && bytes.is_unique());
+        scattered.take(COPIED_ENTRIES_MAX).for_each(|bytes| *bytes = Bytes::copy_from_slice(bytes));
     }
 
     fn end(&self) -> u64 {
@@ -281,7 +298,6 @@ impl Tail {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use openraft::EntryPayload;
 
     use super::*;
@@ -318,6 +334,24 @@ mod tests {
         assert_eq!((tail.bytes(), tail.bytes_since_snapshot()), (6 * EACH, 4 * EACH));
         tail.purge(log_id(30));
         assert_eq!((tail.bytes(), tail.bytes_since_snapshot()), (0, 0));
+    }
+
+    #[test]
+    fn a_defragmentation_copies_only_unshared_payloads_of_large_pages() {
+        let (mut tail, shared) = (Tail::default(), Bytes::from(vec![3; 100_000]));
+        let payloads = [vec![0; 1000].into(), vec![1; 100_000].into(), vec![2; 1 << 20].into(), shared.clone()];
+        for (index, bytes) in (0..).zip(payloads) {
+            tail.push(Entry { log_id: log_id(index), payload: EntryPayload::Normal(Batch(bytes)) }).expect("follows");
+        }
+        let look = |tail: &mut Tail| -> Vec<_> {
+            let batches = tail.entries.iter_mut().filter_map(|kept| kept.held.batch_mut());
+            batches.map(|batch| (batch.0.as_ptr(), batch.0.to_vec())).collect()
+        };
+        let before = look(&mut tail);
+        tail.defragment();
+        let alike: Vec<_> =
+            before.iter().zip(look(&mut tail)).map(|(old, new)| (old.0 == new.0, old.1 == new.1)).collect();
+        assert_eq!(alike, [(true, true), (false, true), (true, true), (true, true)]);
     }
 
     #[test]
