@@ -191,6 +191,7 @@ impl MemoryAccounts {
                 tracing::warn!("until its spill disk has room again, this node leads no group and may fall behind");
             }
         }
+        self.ledger.note_cache(self.policy().is_some_and(|policy| !policy.is_volatile));
         // § The room that is kept for backfills holds writes off, but in the ledger it would hide the overhead.
         self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
         let balance @ Balance { capacity_bytes, wanted_bytes, working_bytes, limit_bytes, .. } = self.ledger.balance();

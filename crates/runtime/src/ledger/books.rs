@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::ledger::capacity::{Lasting, Spilled, reserve_bytes, working_bytes};
+use crate::ledger::capacity::{Lasting, Spilled, cache_working_bytes, reserve_bytes, working_bytes};
 use crate::ledger::connections::kept_free_bytes;
 use crate::ledger::grant::{Held, Part};
 use crate::ledger::others::{Others, Sharing};
@@ -34,6 +34,7 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 pub struct Ledger {
     books: Mutex<Books>,
     limit_bytes: AtomicU64,
+    working_bytes: AtomicU64,
     is_awaited: AtomicBool,
     pub(super) connection_count: AtomicU64,
     pub(super) connections_wait_since: Mutex<Option<Instant>>,
@@ -85,6 +86,7 @@ struct Books {
     taken: Taken,
     others: Others,
     has_files_in_memory: bool,
+    is_cache: bool,
     block_bytes: Option<u64>,
     data_bytes: u64,
     shared_bytes: u64,
@@ -120,6 +122,7 @@ impl Ledger {
         books.measure();
         Self {
             limit_bytes: books.limit_bytes.into(),
+            working_bytes: books.working_bytes().into(),
             books: Mutex::new(books),
             is_awaited: AtomicBool::new(false),
             connection_count: AtomicU64::new(0),
@@ -139,7 +142,7 @@ impl Ledger {
 
     /// What a full node keeps free for all grants and gaps together. Buffers take their caps from it. Hot path.
     pub fn working_bytes(&self) -> u64 {
-        working_bytes(self.limit_bytes())
+        self.working_bytes.load(Relaxed)
     }
 
     /// By a measurement that is at most [`POLL_INTERVAL`] old.
@@ -173,6 +176,13 @@ impl Ledger {
     /// Says that the log and the snapshots are on a file system in memory, where they count among the others.
     pub fn note_files_in_memory(&self) {
         self.books.lock().has_files_in_memory = true;
+    }
+
+    /// Says whether the node may evict any key. Such a cache gives a part of its working room to the data.
+    pub fn note_cache(&self, is_cache: bool) {
+        let mut books = self.books.lock();
+        books.is_cache = is_cache;
+        self.working_bytes.store(books.working_bytes(), Relaxed);
     }
 
     /// A defragmentation pass has ended, and the free pages are returned. `freed_bytes` of data went while it ran.
@@ -235,6 +245,7 @@ impl Ledger {
         if is_outdated || books.measured.is_none_or(|measured| measured.elapsed() >= age_max) {
             books.measure();
             self.limit_bytes.store(books.limit_bytes, Relaxed);
+            self.working_bytes.store(books.working_bytes(), Relaxed);
         }
         books
     }
@@ -315,9 +326,13 @@ impl Books {
         }
     }
 
+    fn working_bytes(&self) -> u64 {
+        if self.is_cache { cache_working_bytes(self.limit_bytes) } else { working_bytes(self.limit_bytes) }
+    }
+
     /// What the data and the others may take together, beside this overhead.
     fn room_bytes(&self, overhead_bytes: u64) -> u64 {
-        let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), working_bytes(self.limit_bytes));
+        let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), self.working_bytes());
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
         self.limit_bytes.saturating_sub(kept_bytes + overhead_bytes)
     }
@@ -347,7 +362,7 @@ impl Books {
 
     fn balance(&self) -> Balance {
         let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, spilled, .. } = *self;
-        let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), working_bytes(limit_bytes));
+        let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), self.working_bytes());
         let (granted_bytes, lasting_bytes) = (part_bytes.iter().sum::<u64>(), self.lasting.bytes(limit_bytes));
         let own_bytes = match self.charge_bytes {
             Some(bytes) => bytes.saturating_add(self.unmeasured_bytes),
@@ -416,6 +431,20 @@ mod tests {
         assert!(second.try_resize(100 * MB));
         assert!(!second.try_resize(108 * MB) && second.try_resize_for_freeing(108 * MB));
         assert!(!Grant::new(&ledger, Part::Clients).try_resize_for_freeing(MB));
+    }
+
+    #[test]
+    fn only_a_large_cache_gives_working_room_to_its_data() {
+        for (limit_mib, working_mib, cache_working_mib) in [(96, 16, 16), (256, 40, 40), (512, 56, 40), (1024, 88, 44)]
+        {
+            let ledger = Ledger::new(limit_mib * MB, None);
+            let store = ledger.balance();
+            ledger.note_cache(true);
+            assert_eq!((store.working_bytes, ledger.working_bytes()), (working_mib * MB, cache_working_mib * MB));
+            assert_eq!(ledger.balance().capacity_bytes - store.capacity_bytes, (working_mib - cache_working_mib) * MB);
+            ledger.note_cache(false);
+            assert_eq!(ledger.balance(), store);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// What even an empty node holds: its tables, stacks and sockets.
 const OVERHEAD_BYTES_MIN: u64 = 16 << 20;
+/// The working room of a limit of 256 MiB. Buffers of fixed size take much of it, so a cache has no less.
+const CACHE_WORKING_BYTES_MIN: u64 = 40 << 20;
 /// The capacity takes this long to rise by one working room.
 const RISE_TIME: Duration = Duration::from_secs(8);
 /// The settled overhead rises this many times more slowly.
@@ -49,6 +51,13 @@ pub(super) fn reserve_bytes(limit_bytes: u64) -> u64 {
 /// What a full node keeps free for grants and for new gaps.
 pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
     ((24 << 20) + limit_bytes / 16).min(limit_bytes / 6)
+}
+
+/// The same for a cache that may evict any key, and so can make more room when a write needs it. § A store keeps all of
+/// its working room, since that is what it is cleaned with.
+pub(super) fn cache_working_bytes(limit_bytes: u64) -> u64 {
+    let bytes = working_bytes(limit_bytes);
+    (bytes / 2).max(bytes.min(CACHE_WORKING_BYTES_MIN))
 }
 
 /// By how much the capacity may rise in this time.
