@@ -135,6 +135,7 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
         &[
             "ZADD @z|@new *20000(1 #)|*1500(1 #~700)",
             "ZADD|ZINCRBY @zl 1 ~1200000",
+            "ZADD @new 1 ~2100000",
             "ZREM @z|@zl ~1200000 *20000(m#)",
             "ZPOPMIN|ZPOPMAX @z|@zl 20000",
             "BZPOPMIN|BZPOPMAX @zl 0",

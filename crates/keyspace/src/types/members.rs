@@ -35,6 +35,8 @@ impl Place {
             length >>= 7;
         }
         start.push(length as u8);
+        // § Otherwise the capacity is the next power of two, which a write's bound does not allow for.
+        start.reserve_exact(member.len());
         start.extend_from_slice(member);
         let (path, element) = table.locate(&start);
         let value = element.map(|element| &element[start.len()..]);
