@@ -263,7 +263,7 @@ fn one_client_cannot_pass_the_limit_by_a_transaction_a_pipeline_or_tracking() {
     let echoes = encode(&["ECHO", &word]).repeat(5000);
     client.send_raw(&[b"MULTI\r\n", &echoes[..], b"EXEC\r\n"].concat()).unwrap();
     (0..=5000).for_each(|_| drop(receive(client)));
-    assert!(receive(client).starts_with("EXECABORT"));
+    assert!(receive(client).starts_with("EXECABORT Transaction discarded because of: OOM"));
     assert_eq!(say(client, "CLIENT TRACKING ON"), "OK");
     (0..1000).for_each(|number| drop(call(client, &["GET", &format!("{number}{word}")])));
     assert!((250..450).contains(&info(node, "tracking_total_keys")));

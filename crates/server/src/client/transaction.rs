@@ -30,6 +30,8 @@ pub struct Transaction {
     permissions: Arc<Permissions>,
     /// A command was refused, so EXEC runs nothing.
     is_aborted: bool,
+    /// It was aborted because the node had no memory to queue more. No command may have been told so.
+    lacked_memory: bool,
     pub(super) has_write: bool,
     /// Empty without `--spread`.
     pub(crate) mix: KeyMix,
@@ -85,6 +87,7 @@ impl Transaction {
             commands: QueuedList::default(),
             permissions,
             is_aborted: false,
+            lacked_memory: false,
             has_write: false,
             mix: KeyMix::default(),
             selected: None,
@@ -112,6 +115,11 @@ impl Transaction {
         (self.is_aborted, self.commands) = (true, QueuedList::default());
     }
 
+    pub fn abort_for_memory(&mut self) {
+        self.lacked_memory |= !self.is_aborted;
+        self.abort();
+    }
+
     pub fn commands(&self) -> &QueuedList {
         &self.commands
     }
@@ -126,7 +134,11 @@ impl Transaction {
 
     /// The commands to run.
     pub fn close(mut self) -> Result<QueuedList, WireError> {
-        if self.is_aborted { Err(TransactionError::Aborted.into()) } else { Ok(std::mem::take(&mut self.commands)) }
+        match (self.is_aborted, self.lacked_memory) {
+            (false, _) => Ok(std::mem::take(&mut self.commands)),
+            (true, false) => Err(TransactionError::Aborted.into()),
+            (true, true) => Err(TransactionError::AbortedBy(Box::new(WireError::NoMemoryLeft)).into()),
+        }
     }
 }
 

@@ -313,8 +313,10 @@ impl Connection<'_> {
     /// Answers all requests that are complete.
     async fn answer(&mut self) -> io::Result<Flow> {
         self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { self.kept_bytes_max() } else { READ_BYTES_MIN };
-        if self.lacks_memory {
-            self.session.abort_transaction();
+        if self.lacks_memory
+            && let Some(transaction) = &mut self.session.transaction
+        {
+            transaction.abort_for_memory();
         }
         loop {
             if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
