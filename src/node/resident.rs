@@ -68,7 +68,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         }
         // A pass empties most pages only towards its end, and loses time while it waits for the workers.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
-        let is_awaited = ledger.take_awaited();
+        let (is_awaited, is_starved) = (ledger.take_awaited(), ledger.take_starved());
         is_short = policy::is_short(&ledger.balance(), is_awaited);
         if is_requested || is_pressed || is_short || (is_slow_tick && policy.has_settled(reading)) {
             replicas.refresh_memory();
@@ -76,7 +76,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         }
         let (reading, now) = (read(&shared), Instant::now());
         let wanted = policy.wants_pass(reading, now).or(is_requested.then_some(Pace::Gentle));
-        let is_needed = is_short && policy.needs_pass(&ledger.measure(), is_awaited, now);
+        let is_needed = is_short && policy.needs_pass(&ledger.measure(), is_awaited, is_starved, now);
         match (&mut pass, if is_needed { Some(Pace::Urgent) } else { wanted }) {
             (Some(running), Some(Pace::Urgent)) => running.pace_if_pressed = Pace::Urgent,
             (None, Some(pace)) => {

@@ -226,15 +226,20 @@ fn check_large_transaction(node_count: usize) {
     let mut cluster = start(node_count, LIMIT_MIB, "allkeys-lru");
     let (leader, value) = (&cluster.nodes[0], "v".repeat(4096));
     let client = &mut connect(leader);
-    store_until(client, "MSET", |number| format!("old:{number} {value}"), || info(leader, "evicted_keys") > 0);
-    let (key_count, evicted_before) =
-        (say(client, "DBSIZE").parse::<usize>().expect("a number"), info(leader, "evicted_keys"));
-    let sets = (0..5000).map(|number| encode(&["SET", &format!("new:{number}"), &value]));
-    let requests: Vec<_> = [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect();
-    assert_eq!(exchange(client, &requests).last().expect("a reply").items().len(), 5000);
-    let evicted_count = info(leader, "evicted_keys") - evicted_before;
-    println!("{evicted_count} of {key_count} keys were evicted");
-    assert!(evicted_count < key_count * 2 / 5, "{evicted_count} of {key_count}");
+    // Each round leaves other gaps for the next.
+    for round in 0..4 {
+        let filled_at = info(leader, "evicted_keys");
+        let pair = |number: usize| format!("old:{round}:{number} {value}");
+        store_until(client, "MSET", pair, || info(leader, "evicted_keys") > filled_at);
+        let (key_count, evicted_before) =
+            (say(client, "DBSIZE").parse::<usize>().expect("a number"), info(leader, "evicted_keys"));
+        let sets = (0..5000).map(|number| encode(&["SET", &format!("new:{round}:{number}"), &value]));
+        let requests: Vec<_> = [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect();
+        assert_eq!(exchange(client, &requests).last().expect("a reply").items().len(), 5000);
+        let evicted_count = info(leader, "evicted_keys") - evicted_before;
+        println!("{evicted_count} of {key_count} keys were evicted");
+        assert!(evicted_count < key_count * 2 / 5, "{evicted_count} of {key_count}");
+    }
     check_alive_and_equal(&mut cluster);
 }
 

@@ -22,6 +22,8 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 /// waiting is abandoned sooner.
 const STUCK_PART: u64 = 8;
 const STUCK_MIN: Duration = Duration::from_secs(1);
+/// Other holders, and the evictions for an asker, usually make room sooner than this.
+const STARVED_MIN: Duration = Duration::from_millis(300);
 /// The loss of this part of the data counts as a flush, if it exceeds the working room.
 const FLUSHED_PART: u64 = 4;
 /// With its files in memory, the data gets this part of its room. The rest is for two snapshots and the log.
@@ -36,6 +38,7 @@ pub struct Ledger {
     limit_bytes: AtomicU64,
     working_bytes: AtomicU64,
     is_awaited: AtomicBool,
+    is_starved: AtomicBool,
     pub(super) connection_count: AtomicU64,
     pub(super) connections_wait_since: Mutex<Option<Instant>>,
     pub(super) release_demand_count: AtomicU64,
@@ -125,6 +128,7 @@ impl Ledger {
             working_bytes: books.working_bytes().into(),
             books: Mutex::new(books),
             is_awaited: AtomicBool::new(false),
+            is_starved: AtomicBool::new(false),
             connection_count: AtomicU64::new(0),
             connections_wait_since: Mutex::new(None),
             release_demand_count: AtomicU64::new(0),
@@ -213,6 +217,17 @@ impl Ledger {
     /// Whether anything has waited for memory since the last call.
     pub fn take_awaited(&self) -> bool {
         self.is_awaited.swap(false, Relaxed)
+    }
+
+    /// Like [`Self::note_awaited`], for one asker that has waited for so long.
+    pub fn note_awaited_for(&self, waited: Duration) {
+        self.note_awaited();
+        self.is_starved.fetch_or(waited >= STARVED_MIN, Relaxed);
+    }
+
+    /// Whether an asker has waited since the last call, and for so long that even small gaps are worth a pass.
+    pub fn take_starved(&self) -> bool {
+        self.is_starved.swap(false, Relaxed)
     }
 
     pub(super) fn note_transfer_end(&self) {

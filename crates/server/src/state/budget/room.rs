@@ -144,13 +144,14 @@ impl Room {
                 grant.evict_for(0);
                 return false;
             }
-            // Half of a growing grant has arrived. Unless that is settled, it counts in the charge too.
-            let wanted_bytes = bytes + (grant.bytes() / 2).saturating_sub(grant.settled_bytes());
+            // § Half of a growing grant has arrived, and the rest is given up for now. The ledger takes a promise to be
+            // in use, so that rest would hide as many gaps, which no pass would then close.
+            grant.record(grant.settled_bytes().max(grant.bytes() / 2));
             // What fits the working room only has to wait for other holders.
-            if (evicts || spills) && wanted_bytes > balance.working_bytes / 2 {
-                grant.evict_for(wanted_bytes);
+            if (evicts || spills) && bytes > balance.working_bytes / 2 {
+                grant.evict_for(bytes);
             }
-            self.ledger.note_awaited();
+            self.ledger.note_awaited_for(now - began);
             self.is_awaited.store(true, Relaxed);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
