@@ -21,7 +21,7 @@ use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::platform::{self, HugePages};
 use kvorum_runtime::task::Spawn;
 use kvorum_server::Shared;
-use pass::Pass;
+use pass::{Outcome, Pass};
 use policy::{Pace, Policy, Reading};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -53,6 +53,11 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
                     let freed_bytes = freed_bytes(&shared).saturating_sub(running.freed_bytes_before);
                     ledger.note_pass(if is_freeing { u64::MAX } else { freed_bytes });
                     policy.note_pass(read(&shared), Instant::now());
+                    match running.outcome() {
+                        Outcome::Completed => policy.note_completed(),
+                        Outcome::CutShort => policy.note_cut_short(read(&shared)),
+                        Outcome::NotBegun => (),
+                    }
                     pass = None;
                 }
             }
@@ -81,7 +86,8 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             (Some(running), Some(Pace::Urgent)) => running.pace_if_pressed = Pace::Urgent,
             (None, Some(pace)) => {
                 policy.begin_pass(reading);
-                pass = Some(Pass::new(&shared, pace, freed_bytes(&shared)));
+                let charge_bytes_max = policy.charge_bytes_max(&ledger.measure(), reading);
+                pass = Some(Pass::new(&shared, pace, freed_bytes(&shared), charge_bytes_max));
             }
             (Some(_), Some(Pace::Gentle)) | (_, None) => (),
         }

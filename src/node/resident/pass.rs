@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use kvorum_group::Group;
 use kvorum_keyspace::{DefragmentCursor, Relocation};
-use kvorum_runtime::ledger::Balance;
+use kvorum_runtime::ledger::{Balance, Ledger, signed};
 use kvorum_runtime::task::Spawn;
 use kvorum_server::Shared;
 use kvorum_topology::GroupId;
@@ -23,50 +24,73 @@ const MEASURED_BYTES: u64 = 1 << 20;
 pub struct Pass {
     pub pace_if_pressed: Pace,
     pub freed_bytes_before: u64,
-    /// § Moving a record takes memory before it returns any. The pass ends if the charge stays above this.
-    charge_bytes_max: u64,
-    /// The groups that are left; the cursor is in the last.
+    /// The groups that are left in this walk; the cursor is in the last.
     groups: Vec<GroupId>,
+    progress: Progress,
+    began: Instant,
+}
+
+pub enum Outcome {
+    Completed,
+    /// It has moved records, and has then run out of memory.
+    CutShort,
+    NotBegun,
+}
+
+/// What goes to a group's worker for a stint.
+struct Progress {
     cursor: DefragmentCursor,
     relocation: Relocation,
-    began: Instant,
+    /// § Moving a record takes memory before it returns any. The pass ends if the charge stays above this.
+    charge_bytes_max: u64,
+    /// By how much more its own work may raise the charge, before the pass is divided; see `relocation.rs`.
+    growth_bytes: i64,
     /// When it last stopped working.
     paused: Instant,
 }
 
 impl Pass {
-    pub fn new(shared: &Shared, pace_if_pressed: Pace, freed_bytes_before: u64) -> Self {
-        let groups = shared.replication.replicas.groups().iter().map(|group| group.id()).collect();
-        let (cursor, relocation) = Default::default();
-        let Balance { limit_bytes, reserve_bytes, charge_bytes, .. } = shared.replication.replicas.ledger().balance();
-        let charge_bytes_max =
-            (limit_bytes - reserve_bytes / 2).max(charge_bytes.midpoint(limit_bytes)).max(charge_bytes);
-        Self {
-            pace_if_pressed,
-            freed_bytes_before,
-            charge_bytes_max,
-            groups,
-            cursor,
-            relocation,
-            began: Instant::now(),
-            paused: Instant::now(),
+    pub fn new(shared: &Shared, pace_if_pressed: Pace, freed_bytes_before: u64, charge_bytes_max: u64) -> Self {
+        let Balance { working_bytes, charge_bytes, .. } = shared.replication.replicas.ledger().balance();
+        let growth_bytes = signed((charge_bytes_max.saturating_sub(charge_bytes) / 2).min(working_bytes / 4));
+        let progress = Progress { charge_bytes_max, growth_bytes, ..Progress::default() };
+        Self { pace_if_pressed, freed_bytes_before, groups: group_ids(shared), progress, began: Instant::now() }
+    }
+
+    /// For a pass that is over.
+    pub fn outcome(&self) -> Outcome {
+        match (self.groups.is_empty(), self.progress.relocation.moved_bytes()) {
+            (true, _) => Outcome::Completed,
+            (false, 0) => Outcome::NotBegun,
+            (false, _) => Outcome::CutShort,
         }
     }
 
     /// False when the pass is over.
     pub async fn advance(&mut self, shared: &Shared, pace: Pace) -> bool {
-        let ends = Instant::now() + STINT;
-        if shared.replication.replicas.ledger().measure().charge_bytes > self.charge_bytes_max {
-            return false;
+        let (ends, progress) = (Instant::now() + STINT, &mut self.progress);
+        let charge_bytes = shared.replication.replicas.ledger().measure().charge_bytes;
+        let Some(room_bytes) = progress.charge_bytes_max.checked_sub(charge_bytes) else { return false };
+        if progress.growth_bytes < 0 {
+            // A pass is divided only once.
+            progress.growth_bytes = i64::MAX / 2;
+            // The other half is for the writes meanwhile.
+            if progress.relocation.divide(charge_bytes, room_bytes / 2) {
+                (self.groups, progress.cursor) = (group_ids(shared), DefragmentCursor::default());
+            }
         }
         while let Some(id) = self.groups.last() {
             if self.advance_in(shared, *id, pace, ends).await {
                 return true;
             }
             self.groups.pop();
-            self.cursor = DefragmentCursor::default();
+            self.progress.cursor = DefragmentCursor::default();
         }
-        let (moved_bytes, seconds) = (self.relocation.moved_bytes(), self.began.elapsed().as_secs_f64());
+        if self.progress.relocation.next_share() {
+            self.groups = group_ids(shared);
+            return true;
+        }
+        let (moved_bytes, seconds) = (self.progress.relocation.moved_bytes(), self.began.elapsed().as_secs_f64());
         tracing::debug!(moved_bytes, seconds, pace = ?self.pace_if_pressed, "defragmented");
         false
     }
@@ -74,43 +98,61 @@ impl Pass {
     /// False when the group is done, or gone.
     async fn advance_in(&mut self, shared: &Shared, id: GroupId, pace: Pace, ends: Instant) -> bool {
         let Some(group) = shared.replication.replicas.group(id) else { return false };
-        let (mut cursor, mut relocation, runtime) =
-            (self.cursor, std::mem::take(&mut self.relocation), group.runtime.clone());
-        let mut paused = self.paused;
-        let (ledger, charge_bytes_max) = (shared.replication.replicas.ledger().clone(), self.charge_bytes_max);
+        let (mut progress, runtime) = (std::mem::take(&mut self.progress), group.runtime.clone());
+        let ledger = shared.replication.replicas.ledger().clone();
         let stint = async move {
-            let (mut goes_on, mut has_room, mut measured_at) = (true, true, relocation.moved_bytes());
-            loop {
-                let rests = Instant::now() + work_time(pace, paused.elapsed());
-                while goes_on
-                    && has_room
-                    && Instant::now() < rests
-                    && !group.keyspace().index_backlog().holds_up_defragmentation()
-                {
-                    goes_on = group.keyspace().defragment(&mut cursor, &mut relocation);
-                    if relocation.moved_bytes() >= measured_at + MEASURED_BYTES {
-                        (has_room, measured_at) =
-                            (ledger.measure().charge_bytes <= charge_bytes_max, relocation.moved_bytes());
-                    }
-                }
-                paused = Instant::now();
-                if !goes_on {
-                    group.log.defragment();
-                }
-                if !goes_on || !has_room || paused >= ends {
-                    break;
+            while progress.work(&group, &ledger, pace) {
+                if progress.must_stop(&ledger) || progress.paused >= ends {
+                    return (true, progress);
                 }
                 tokio::time::sleep(rest_time(pace)).await;
             }
-            (goes_on, cursor, relocation, paused)
+            group.log.defragment();
+            (false, progress)
         };
         let mut task = JoinSet::new();
         task.start_on(stint, &runtime);
         // It fails only when the worker is stopping.
-        let Some(Ok((goes_on, cursor, relocation, paused))) = task.join_next().await else { return false };
-        (self.cursor, self.relocation, self.paused) = (cursor, relocation, paused);
+        let Some(Ok((goes_on, progress))) = task.join_next().await else { return false };
+        self.progress = progress;
         goes_on
     }
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        let (cursor, relocation) = Default::default();
+        Self { cursor, relocation, charge_bytes_max: 0, growth_bytes: 0, paused: Instant::now() }
+    }
+}
+
+impl Progress {
+    /// Moves records until it is time to rest. False when the group is done.
+    fn work(&mut self, group: &Group, ledger: &Ledger, pace: Pace) -> bool {
+        let (rests, keyspace) = (Instant::now() + work_time(pace, self.paused.elapsed()), group.keyspace());
+        let (mut goes_on, mut measured_at) = (true, self.relocation.moved_bytes());
+        let charge_bytes = ledger.measure().charge_bytes;
+        while goes_on && Instant::now() < rests && !keyspace.index_backlog().holds_up_defragmentation() {
+            goes_on = keyspace.defragment(&mut self.cursor, &mut self.relocation);
+            if self.relocation.moved_bytes() >= measured_at + MEASURED_BYTES {
+                measured_at = self.relocation.moved_bytes();
+                if self.must_stop(ledger) {
+                    break;
+                }
+            }
+        }
+        self.growth_bytes -= signed(ledger.measure().charge_bytes) - signed(charge_bytes);
+        self.paused = Instant::now();
+        goes_on
+    }
+
+    fn must_stop(&self, ledger: &Ledger) -> bool {
+        self.growth_bytes < 0 || ledger.measure().charge_bytes > self.charge_bytes_max
+    }
+}
+
+fn group_ids(shared: &Shared) -> Vec<GroupId> {
+    shared.replication.replicas.groups().iter().map(|group| group.id()).collect()
 }
 
 /// A gentle pass takes at most a fifth of a worker. An urgent one takes three quarters, also when apply has kept the

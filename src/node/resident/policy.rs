@@ -53,6 +53,8 @@ pub struct Policy {
     /// The reading of the last `has_settled`, and how many checks since have found the same data.
     checked: Reading,
     quiet_checks: u32,
+    /// The size of the data when a pass was last cut short, unless one has got through since.
+    cut_short_bytes: Option<u64>,
 }
 
 impl Reading {
@@ -71,6 +73,7 @@ impl Policy {
             passed: now,
             checked: reading,
             quiet_checks: 0,
+            cut_short_bytes: None,
         }
     }
 
@@ -121,6 +124,20 @@ impl Policy {
         is_short(balance, is_awaited) && balance.gap_bytes > gap_bytes_max && !is_pausing
     }
 
+    /// The charge at which a pass that begins now has to end. It may take half of the reserve, or half of what is left.
+    ///
+    /// § The last quarter of the reserve is not for passes, or several that are cut short in turn would take the node
+    /// to its limit. If the charge is there already, a pass may go on while it adds nothing. That is tried again only
+    /// when the data has shrunk.
+    pub fn charge_bytes_max(&self, balance: &Balance, reading: Reading) -> u64 {
+        let Balance { limit_bytes, reserve_bytes, charge_bytes, .. } = *balance;
+        let bytes = (limit_bytes - reserve_bytes / 2).max(charge_bytes.midpoint(limit_bytes));
+        let bytes = bytes.min(limit_bytes - reserve_bytes / 4);
+        let has_failed = self.cut_short_bytes.is_some_and(|then| reading.data_bytes > then - then / RESHAPED_PART);
+        // A node that lives above its limit has none that the kernel enforces.
+        if has_failed && charge_bytes <= limit_bytes { bytes } else { bytes.max(charge_bytes) }
+    }
+
     /// Changes during a pass count towards the next one.
     pub fn begin_pass(&mut self, reading: Reading) {
         (self.data_bytes_max, self.keys_max) = (reading.data_bytes, reading.keys);
@@ -128,6 +145,14 @@ impl Policy {
 
     pub fn note_pass(&mut self, after: Reading, now: Instant) {
         (self.excess_bytes_min, self.passed) = (after.excess_bytes(), now);
+    }
+
+    pub fn note_cut_short(&mut self, after: Reading) {
+        self.cut_short_bytes = Some(after.data_bytes);
+    }
+
+    pub fn note_completed(&mut self) {
+        self.cut_short_bytes = None;
     }
 }
 
@@ -142,6 +167,19 @@ mod tests {
 
     fn reading(resident_mb: u64, data_mb: u64, keys: u64) -> Reading {
         Reading { resident_bytes: resident_mb << 20, data_bytes: data_mb << 20, keys }
+    }
+
+    #[test]
+    fn passes_that_are_cut_short_in_turn_do_not_reach_the_limit() {
+        let (mut policy, full) = (Policy::new(reading(10, 0, 0), Instant::now()), reading(0, 900, 1));
+        let mut balance = Balance { limit_bytes: 1024 << 20, reserve_bytes: 32 << 20, ..Balance::default() };
+        balance.charge_bytes = 970 << 20;
+        for bytes_max in [1008, 1016, 1016, 1016] {
+            assert_eq!(policy.charge_bytes_max(&balance, full) >> 20, bytes_max);
+            balance.charge_bytes = (bytes_max + 1) << 20;
+            policy.note_cut_short(full);
+        }
+        assert_eq!(policy.charge_bytes_max(&balance, reading(0, 850, 1)), balance.charge_bytes);
     }
 
     #[test]

@@ -83,28 +83,40 @@ fn check_alive_and_equal(cluster: &mut Cluster) {
     }
 }
 
-fn check_flush_by_pattern(node_count: usize) {
-    let mut cluster = start(node_count, LIMIT_MIB, "allkeys-lru");
+/// Returns the number of keys before and after.
+fn check_flush_by_pattern(node_count: usize, limit_mib: u64) -> (usize, usize) {
+    let mut cluster = start(node_count, limit_mib, "allkeys-lru");
     fill_cache(&cluster);
     let client = &mut connect(&cluster.nodes[node_count - 1]);
     let before: usize = say(client, "DBSIZE").parse().expect("a number");
+    assert_eq!(say(client, "MEMORY PURGE"), "OK");
     let reply = call(client, &["EVAL", FLUSH_BY_PATTERN, "0", "page:*"]);
     assert!(reply.parse::<usize>().is_ok_and(|count| count > before / 200), "{reply}");
     assert_eq!(say(client, "KEYS page:*"), "");
-    assert!(say(client, "DBSIZE").parse::<usize>().expect("a number") > before / 10 * 9);
+    let after: usize = say(client, "DBSIZE").parse().expect("a number");
+    assert!(after > before / 10 * 9, "{after} of {before} keys are left");
     check_alive_and_equal(&mut cluster);
+    (before, after)
 }
 
 #[test]
 #[ignore = "long"]
 fn a_script_deletes_keys_by_a_pattern_from_a_full_cache() {
-    check_flush_by_pattern(1);
+    check_flush_by_pattern(1, LIMIT_MIB);
 }
 
 #[test]
 #[ignore = "long"]
 fn a_script_that_is_sent_to_a_follower_deletes_keys_by_a_pattern_from_a_full_cache() {
-    check_flush_by_pattern(3);
+    check_flush_by_pattern(3, LIMIT_MIB);
+}
+
+/// Other threads have applied the large requests, so the defragmentation that follows cannot reuse their gaps at once.
+#[test]
+#[ignore = "long"]
+fn a_script_deletes_keys_by_a_pattern_from_a_large_cache_during_its_defragmentation() {
+    let (before, after) = check_flush_by_pattern(1, 4 * LIMIT_MIB);
+    assert!(after > before / 20 * 19, "{after} of {before} keys are left");
 }
 
 fn check_drain(node_count: usize) {

@@ -4,6 +4,10 @@
 //! a pass is full, or about to be, and what lies in it stays. Everything else is copied. After the pass, each page is
 //! either full or empty, and the fuller the pages were, the less has been copied.
 //!
+//! § The gaps in a full page that another thread has filled are not reused until an eighth of the page is free. Moving
+//! from all such pages at once therefore takes an eighth of the data before it returns anything. A pass that lacks this
+//! room is *divided*: it walks the keys several times, and moves from one share of the pages each time.
+//!
 //! § Nothing that is shared moves. A slot move recognises unchanged data by its address, and a copy would save nothing.
 //! The exception is a document of a search index: it is marked as changed, so that the index lets go of the old copy.
 
@@ -22,6 +26,9 @@ pub(super) const STEP_BYTES: usize = 256 << 10;
 /// Looking at an allocation and moving it take about as long as copying this many bytes, beside its own.
 const LOOK_BYTES: usize = 64;
 const MOVE_BYTES: usize = 256;
+/// This part of a page can be free before the allocator lets other threads use it.
+const UNUSED_PART: u64 = 8;
+const SHARE_COUNT_MAX: u64 = 64;
 
 /// The state of one pass over all keyspaces of a process, which share the allocator's pages.
 #[derive(Debug, Default)]
@@ -31,6 +38,9 @@ pub struct Relocation {
     work_bytes: usize,
     moved_bytes: u64,
     large: Large,
+    /// The pages are divided into `last_share + 1` shares, and only those of `share` are moved from.
+    share: usize,
+    last_share: usize,
     /// The record at hand is a document, which moves although the indexes share it.
     pub(super) is_at_document: bool,
     /// Unit tests run on another allocator, whose pages say nothing.
@@ -54,6 +64,22 @@ enum Large {
 impl Relocation {
     pub fn moved_bytes(&self) -> u64 {
         self.moved_bytes
+    }
+
+    /// Divides the pages so that the moves from one share take at most `room_bytes` more than `resident_bytes`. False
+    /// if they fit anyway. Otherwise the caller begins its walk again.
+    #[doc(hidden)]
+    pub fn divide(&mut self, resident_bytes: u64, room_bytes: u64) -> bool {
+        let count = (resident_bytes / UNUSED_PART).div_ceil(room_bytes.max(1)).clamp(1, SHARE_COUNT_MAX);
+        (self.share, self.last_share) = (0, count.next_power_of_two() as usize - 1);
+        self.last_share > 0
+    }
+
+    /// To be called after a walk over all keys. False if it was the last.
+    #[doc(hidden)]
+    pub fn next_share(&mut self) -> bool {
+        self.share = (self.share + 1) & self.last_share;
+        self.share > 0
     }
 
     /// To be called without a lock.
@@ -111,7 +137,8 @@ impl Relocation {
 
     /// Like `relocate_arc`, and moves the vector's items too.
     pub(crate) fn relocate_node<'a, T: Clone>(&mut self, node: &'a mut Arc<Vec<T>>) -> Option<&'a mut Vec<T>> {
-        if self.is_at_document && Arc::strong_count(node) > 1 {
+        let is_in_share = || page_of(arc_span(node).0, ARC_BYTES).is_some_and(|page| self.is_in_share(page));
+        if self.is_at_document && Arc::strong_count(node) > 1 && is_in_share() {
             let mut copy = Vec::with_capacity(node.capacity());
             copy.extend_from_slice(node);
             self.note_moved(span_of(&copy[..]));
@@ -165,7 +192,12 @@ impl Relocation {
         if self.moves_everything {
             self.filled.clear();
         }
-        page_of(address, bytes).is_some_and(|page| !self.filled.contains(&page))
+        page_of(address, bytes).is_some_and(|page| self.is_in_share(page) && !self.filled.contains(&page))
+    }
+
+    /// Neighbouring pages of each size fall to different shares.
+    fn is_in_share(&self, page: usize) -> bool {
+        PAGE_BYTES.iter().map(|(_, page_bytes)| page / page_bytes).sum::<usize>() & self.last_share == self.share
     }
 
     fn note_moved(&mut self, (address, bytes): (usize, usize)) {
@@ -192,4 +224,26 @@ fn arc_span<T: ?Sized>(arc: &Arc<T>) -> (usize, usize) {
 
 fn bytes_span(bytes: &Bytes) -> (usize, usize) {
     span_of(&bytes[..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_divided_pass_moves_from_each_page_in_one_walk_and_from_few_pages_in_each() {
+        let mut relocation = Relocation::default();
+        assert!(!relocation.divide(800 << 20, 100 << 20) && !relocation.next_share());
+        for (block_bytes, page_bytes) in PAGE_BYTES {
+            assert!(relocation.divide(800 << 20, 20 << 20));
+            let (mut moved, mut walk_count) = (Vec::new(), 0);
+            while walk_count == 0 || relocation.next_share() {
+                moved.extend((0..512).filter(|page| relocation.should_move(page * page_bytes + 64, block_bytes)));
+                walk_count += 1;
+                assert_eq!(moved.len(), 64 * walk_count);
+            }
+            moved.sort_unstable();
+            assert_eq!(moved, (0..512).collect::<Vec<_>>());
+        }
+    }
 }
