@@ -42,7 +42,7 @@ mod waiting;
 mod wire;
 pub mod writers;
 
-pub use self::nodes::{Cluster, KVORUM, Node};
+pub use self::nodes::{Cluster, KVORUM, Node, send_signal};
 pub use self::ports::free_ports;
 pub use self::skipping::skip;
 pub use self::waiting::{LIMIT, LONG_WAIT, WAIT, eventually, eventually_with_backoff, holds_within};

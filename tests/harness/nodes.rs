@@ -118,8 +118,7 @@ impl Node {
     }
 
     pub fn signal(&self, name: &str) {
-        let status = Command::new("kill").args([format!("-{name}"), self.pid().to_string()]).status();
-        assert!(status.expect("kill runs").success());
+        assert!(send_signal(name, &self.pid().to_string()));
     }
 
     /// Until every thread of a node that was sent SIGSTOP stands still.
@@ -313,4 +312,9 @@ impl Cluster {
         );
         leader.expect("found")
     }
+}
+
+/// Says whether the signal was sent. A slim system has `kill` only as a part of its shell.
+pub fn send_signal(name: &str, pid: &str) -> bool {
+    Command::new("sh").args(["-c", r#"kill -s "$0" "$1""#, name, pid]).status().expect("sh runs").success()
 }

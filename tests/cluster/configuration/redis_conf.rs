@@ -3,11 +3,10 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
-use std::process::Command;
 
 use crate::harness::launch::{kvorum, node, node_with_file, outcome};
 use crate::harness::queries::{setting, wait_ready};
-use crate::harness::{Connection, WAIT, eventually, free_ports, skip};
+use crate::harness::{Connection, WAIT, eventually, free_ports, send_signal, skip};
 
 #[test]
 fn the_flags_of_redis_start_a_node_that_keeps_its_writes() {
@@ -119,7 +118,7 @@ struct PidFile(PathBuf);
 impl Drop for PidFile {
     fn drop(&mut self) {
         if let Ok(pid) = fs::read_to_string(&self.0) {
-            let _ = Command::new("kill").args(["-KILL", pid.trim()]).status();
+            send_signal("KILL", pid.trim());
         }
     }
 }
