@@ -15,13 +15,13 @@ use kvorum_keyspace::types::cuckoo::CuckooFilter;
 use kvorum_keyspace::types::list::List;
 use kvorum_keyspace::types::time_series::TimeSeries;
 use kvorum_keyspace::types::top_k::TopK;
-use kvorum_keyspace::{Collection, KeyAddress, Keyspace, Lookup, PIECE_BYTES, Time, ValueType};
+use kvorum_keyspace::{Collection, DATABASE_COUNT, KeyAddress, Keyspace, Lookup, PIECE_BYTES, Time, ValueType};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
 use crate::families::{self, Extent};
 use crate::outline::Outline;
-use crate::parse::parse_integer;
+use crate::parse::{database_argument, parse_integer};
 use crate::spec::{Growth, Precision, Row};
 use crate::{index_peak, table};
 
@@ -33,6 +33,8 @@ const INLINE_BYTES_MAX: u64 = 512;
 const FEW_PLACES: u64 = 4;
 /// The places through which a new leader of a top-k sketch may move in its heap.
 const HEAP_PLACES: u64 = 32;
+/// If more values than this come to one name, the others count whole. That keeps the work for each op bounded.
+const ORIGINS_MAX: usize = 8;
 /// Stands for every element of a value.
 const ALL_PLACES: u64 = u64::MAX;
 
@@ -65,6 +67,17 @@ enum Touched {
     RangeAndPlaces(u64),
 }
 
+/// Where the values that the next op finds are stored now, after the ops ahead of it have moved some.
+struct Origins<'a> {
+    /// By a name in any database, the large values that may have come to it. A move can fail, so none is taken out.
+    of_name: BTreeMap<&'a [u8], Vec<Stored<'a>>>,
+    /// By a database's number, the number that it has now.
+    of_database: [u8; DATABASE_COUNT],
+}
+
+/// A key and its database.
+type Stored<'a> = (&'a [u8], u8);
+
 /// One op on the data that it is about to be applied to.
 struct Case<'a> {
     op: Outline<'a>,
@@ -81,10 +94,16 @@ impl Copies {
         stamp: Timestamp,
         precision: Precision,
     ) -> Self {
-        let (mut copies, mut ops) = (Self::default(), ops.into_iter().peekable());
-        while let Some(op) = ops.next() {
-            if let Some(row) = table::row_of(op.header.code) {
-                copies.add(&Case { op, row, keyspace, precision }, stamp, ops.peek().is_some());
+        let mut copies = Self::default();
+        let mut origins = Origins { of_name: BTreeMap::new(), of_database: std::array::from_fn(|number| number as u8) };
+        for op in ops {
+            let Some(row) = table::row_of(op.header.code) else { continue };
+            let case = Case { op, row, keyspace, precision };
+            copies.add(&case, &origins, stamp);
+            if table::moves_values(op.header.code) || row.name == "copy" {
+                for stored in origins.follow(&case) {
+                    copies.add_key(&case, stored, |_| Bound { scattered_bytes: u64::MAX, end_bytes: 0 });
+                }
             }
         }
         copies
@@ -110,7 +129,7 @@ impl Copies {
         self.0.extract_if(.., |_, copied| copied.is_document).map(|(_, copied)| copied.bytes()).sum()
     }
 
-    fn add(&mut self, case: &Case<'_>, stamp: Timestamp, is_followed: bool) {
+    fn add<'a>(&mut self, case: &Case<'a>, origins: &Origins<'a>, stamp: Timestamp) {
         let Case { op, row, keyspace, .. } = *case;
         let replaces_values = matches!(table::growth(op.header.code), Some(Growth::Strings))
             || row.deletes_keys()
@@ -121,32 +140,25 @@ impl Copies {
         let has_one_key = row.keys.last == row.keys.first && row.check_keys.is_none();
         let only_key = op.words().nth(usize::try_from(row.keys.first - 1).unwrap_or(0)).filter(|_| has_one_key);
         let several_keys = (!has_one_key).then(|| op.possible_keys()).into_iter().flatten();
-        for key in only_key.into_iter().chain(several_keys) {
-            if let due_count @ 1.. = keyspace.due_field_count(key, op.header.database, stamp) {
-                self.add_key(case, key, |value| at_places(value, due_count as u64));
+        let keys = only_key.into_iter().chain(several_keys);
+        for stored @ (key, database) in keys.flat_map(|key| origins.of(key, op.header.database)) {
+            if let due_count @ 1.. = keyspace.due_field_count(key, database, stamp) {
+                self.add_key(case, stored, |value| at_places(value, due_count as u64));
             }
-            // § A later op may change the value under a name that is missing now.
-            if is_followed && (table::moves_values(op.header.code) || row.name == "copy") {
-                self.add_key(case, key, |_| Bound { scattered_bytes: u64::MAX, end_bytes: 0 });
-            } else if !replaces_values {
-                self.add_key(case, key, |value| case.bound(value, has_one_key));
-                let series = row.follows_links.then(|| keyspace.stored_series(key, op.header.database)).flatten();
+            if !replaces_values {
+                self.add_key(case, stored, |value| case.bound(value, has_one_key));
+                let series = row.follows_links.then(|| keyspace.stored_series(key, database)).flatten();
                 for linked in series.iter().flat_map(TimeSeries::linked_keys) {
-                    self.add_key(case, linked, |value| at_places(value, 2));
+                    self.add_key(case, (linked, database), |value| at_places(value, 2));
                 }
             }
         }
     }
 
     /// `bound_of` gets the key's collection, or `None` for a string.
-    fn add_key(&mut self, case: &Case<'_>, key: &[u8], bound_of: impl FnOnce(Option<&Collection>) -> Bound) {
-        let database = case.op.header.database;
-        let stored = case.keyspace.read_owned(KeySlot::of_key(key), database, |bucket| {
-            let Lookup::Hit(entry) = bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) else { return None };
-            let bytes = entry.memory_bytes() as u64;
-            (bytes > INLINE_BYTES_MAX).then(|| (entry.address(), bytes, entry.collection()))
-        });
-        let Some((address, value_bytes, value)) = stored.flatten() else { return };
+    fn add_key(&mut self, case: &Case<'_>, stored: Stored<'_>, bound_of: impl FnOnce(Option<&Collection>) -> Bound) {
+        let (key, database) = stored;
+        let Some((address, value_bytes, value)) = case.large_value(stored) else { return };
         let Bound { scattered_bytes, end_bytes } = bound_of(value.as_ref());
         if scattered_bytes > 0 || end_bytes > 0 {
             let copied = self.0.entry(address).or_default();
@@ -159,6 +171,36 @@ impl Copies {
     }
 }
 
+impl<'a> Origins<'a> {
+    /// § An op may change a value under a name that is missing now.
+    fn of(&self, key: &'a [u8], database: u8) -> impl Iterator<Item = Stored<'a>> {
+        let moved = self.of_name.get(key).into_iter().flatten().copied();
+        std::iter::once((key, self.of_database[usize::from(database)])).chain(moved)
+    }
+
+    /// Takes in an op that moves or copies values. Returns those that it follows no further.
+    fn follow(&mut self, case: &Case<'a>) -> Vec<Stored<'a>> {
+        let mut words = case.op.words();
+        let (Some(first), Some(second)) = (words.next(), words.next()) else { return Vec::new() };
+        if case.row.name == "swapdb" {
+            if let (Ok(first), Ok(second)) = (database_argument(first), database_argument(second)) {
+                self.of_database.swap(first.into(), second.into());
+            }
+            return Vec::new();
+        }
+        let moved: Vec<_> =
+            self.of(first, case.op.header.database).filter(|stored| case.large_value(*stored).is_some()).collect();
+        if moved.is_empty() {
+            return moved;
+        }
+        let origins = self.of_name.entry(if case.row.name == "move" { first } else { second }).or_default();
+        origins.extend(moved);
+        origins.sort_unstable();
+        origins.dedup();
+        origins.split_off(origins.len().min(ORIGINS_MAX))
+    }
+}
+
 impl Copied {
     fn bytes(&self) -> u64 {
         self.bound.scattered_bytes.saturating_add(self.bound.end_bytes).min(self.value_bytes)
@@ -166,6 +208,15 @@ impl Copied {
 }
 
 impl Case<'_> {
+    /// The value's address, its size and its collection, unless it is missing or lies in its sub-table.
+    fn large_value(&self, (key, database): Stored<'_>) -> Option<(KeyAddress, u64, Option<Collection>)> {
+        self.keyspace.read_owned(KeySlot::of_key(key), database, |bucket| {
+            let Lookup::Hit(entry) = bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) else { return None };
+            let bytes = entry.memory_bytes() as u64;
+            (bytes > INLINE_BYTES_MAX).then(|| (entry.address(), bytes, entry.collection()))
+        })?
+    }
+
     fn bound(&self, value: Option<&Collection>, has_one_key: bool) -> Bound {
         let Some(value) = value else { return Bound { scattered_bytes: self.string_bytes(), end_bytes: 0 } };
         let word_count = if has_one_key { self.op.words().skip(1).count().max(1) as u64 } else { FEW_PLACES };

@@ -166,6 +166,35 @@ fn check_all(name: &str) {
 }
 
 #[test]
+fn the_copies_of_a_moved_value_are_those_of_the_ops_that_follow_it() {
+    let mut replica = Replica::new();
+    let plan =
+        |replica: &Replica, request: &str| replica.plan(&request.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    let members: Vec<_> = (0..20_000).map(|number| format!("{number} {number:0100}")).collect();
+    assert!(replica.apply(&plan(&replica, &format!("ZADD a {}", members.join(" ")))));
+    // The last request goes to `database`.
+    let copied_bytes = |requests: &str, database: u8| {
+        let mut ops: Vec<_> = requests.split("; ").map(|request| plan(&replica, request)).collect();
+        ops.last_mut().expect("there is a request").database = database;
+        Copies::of(ops.iter().map(Outline::of), &replica.keyspace, NOW, Precision::Quick).bytes()
+    };
+    let whole_bytes = copied_bytes("ZREMRANGEBYRANK a 0 5000", 0);
+    assert!(whole_bytes > 2 << 20);
+    for (moves, name, database) in [
+        ("RENAME a b", "b", 0),
+        ("RENAME a b; RENAMENX b c", "c", 0),
+        ("COPY a b", "b", 0),
+        ("COPY a b DB 1", "b", 1),
+        ("MOVE a 1", "a", 1),
+        ("SWAPDB 0 1", "a", 1),
+    ] {
+        assert!(copied_bytes(&format!("{moves}; SET other 1"), 0) < whole_bytes / 4, "{moves}");
+        assert!(copied_bytes(&format!("{moves}; EXPIRE {name} 9"), database) < whole_bytes / 4, "{moves}");
+        assert!(copied_bytes(&format!("{moves}; ZREMRANGEBYRANK {name} 0 5000"), database) >= whole_bytes, "{moves}");
+    }
+}
+
+#[test]
 fn every_write_of_the_table_is_driven() {
     let templates = REQUESTS.iter().flat_map(|(_, templates)| templates.iter());
     let chosen = templates.flat_map(|template| choices(template, &mut Dice::new(1)));
