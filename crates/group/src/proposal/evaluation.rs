@@ -8,7 +8,7 @@
 //! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the
 //! budget *overruns* before it does the long work. It is discarded, and evaluated again on another thread. The same
 //! happens to a request that touches a key slot which an entry in flight changes without updating the scratch copy
-//! (`group/proposer/overlay.rs`).
+//! (`group/proposal/overlay.rs`).
 //!
 //! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § It needs one if it
 //! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between

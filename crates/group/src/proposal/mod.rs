@@ -4,8 +4,8 @@
 //! `pending` until its outcome is known. `inflights` holds the entries in flight, `cadence` says when another may
 //! follow, and `group_commit` decides which clients the next entry waits for. `cycle` keeps a node's groups in step.
 //! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
-//! turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a
-//! forwarded call.
+//! turns transactions and scripts into ops, `overlay` keeps their writes until they are applied, and `watches` holds
+//! the keys that clients WATCH. `mark` ties a chunk to a forwarded call.
 
 mod alarms;
 mod cadence;
@@ -16,6 +16,7 @@ mod evaluation;
 mod group_commit;
 mod inflights;
 mod mark;
+mod overlay;
 mod pending;
 pub mod submissions;
 mod wait_queues;
@@ -30,6 +31,7 @@ pub use evaluation::{Allowance, Evaluation, Lent, Refusal};
 pub use group_commit::Cohorts;
 pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};
+pub(crate) use overlay::Overlay;
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions, reroute};
 pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};

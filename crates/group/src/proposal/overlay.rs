@@ -20,10 +20,10 @@ use std::sync::Arc;
 use kvorum_command::{Copies, Outline, Precision};
 use kvorum_keyspace::{Keyspace, Scratch};
 use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::planted::{self, Bug};
 
 use crate::proposal::{Submission, Window};
-use crate::state_machine::GroupState;
 
 /// With more bytes than this in flight, an evaluation waits for the entries instead of searching their ops.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
@@ -99,25 +99,30 @@ impl Overlay {
     }
 
     /// Empties the scratch keyspace if the ops of `submissions`, which were not run on it, change much of a value that
-    /// it shares. § They would have to copy that, and apply cannot wait for the proposer to let go.
+    /// it shares. They would have to copy that.
     #[inline]
-    pub fn release_for(&mut self, submissions: &[Submission], state: &GroupState) {
-        let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) else { return };
+    pub fn release_for(&mut self, submissions: &[Submission], source: &Keyspace, stamp: Timestamp) {
+        let (Some(_), Some(scratch)) = (&self.window, &self.scratch) else { return };
         let ops = submissions.iter().flat_map(|submission| Outline::all(submission.chunk.op_bytes()));
         if scratch.keyspace().bytes() > COPIED_BYTES_MAX
-            && Copies::of(ops, scratch.keyspace(), state.stamp(), Precision::Quick).bytes() > COPIED_BYTES_MAX
+            && Copies::of(ops, scratch.keyspace(), stamp, Precision::Quick).bytes() > COPIED_BYTES_MAX
         {
-            scratch.clear(&state.keyspace);
+            self.release(source);
+        }
+    }
+
+    /// Empties the scratch keyspace. § Apply may call this too, since it holds its turn: an evaluation either holds that
+    /// turn itself, or has waited until nothing is left to apply.
+    pub fn release(&mut self, source: &Keyspace) {
+        if let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) {
+            scratch.clear(source);
             (self.window, self.first_seq) = (None, self.last_seq + 1);
         }
     }
 
-    /// Returns when [`Self::forget_applied`] may find something to drop. Cancel-safe.
-    pub async fn shrinks(&self) {
-        match &self.window {
-            Some(window) => window.freed().await,
-            None => std::future::pending().await,
-        }
+    /// When this window frees an entry, [`Self::forget_applied`] may find something to drop.
+    pub fn window(&self) -> Option<Arc<Window>> {
+        self.window.clone()
     }
 }
 
@@ -180,6 +185,16 @@ mod tests {
         assert_eq!(leader.blocked(), Some(vec![KeySlot::of_key(b"a")]));
         let _flush = leader.propose(4, OpCode::FLUSH, b"c", false);
         assert_eq!(leader.blocked(), None);
+    }
+
+    #[test]
+    fn evaluated_ops_block_their_key_slots_once_the_overlay_is_released() {
+        let mut leader = Leader::new();
+        let _released = leader.propose(1, OpCode::DEL, b"a", true);
+        leader.overlay.release(&leader.source);
+        let _held = leader.propose(2, OpCode::DEL, b"b", true);
+        assert!(!leader.scratch().holds(b"a"));
+        assert_eq!(leader.blocked(), Some(vec![KeySlot::of_key(b"a")]));
     }
 
     #[test]

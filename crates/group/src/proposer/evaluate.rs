@@ -3,7 +3,7 @@
 //! § The entry is applied to exactly the data that its evaluation saw:
 //!
 //! * The evaluation begins when every earlier entry of this leadership has been applied, or else sees exactly what
-//!   those entries will leave (`overlay.rs`).
+//!   those entries will leave (`proposal/overlay.rs`).
 //! * Only this proposer adds ops to the log, and it proposes nothing meanwhile.
 //! * The entry is proposed under the leadership that evaluated it, or not at all.
 //! * Its stamp is fixed first, and nothing is put in front of the evaluated ops or dropped from them afterwards.
@@ -34,7 +34,6 @@ use crate::credit::{Fitting, Loan, needed_bytes};
 use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
 use crate::proposer::admission::Admission;
 use crate::proposer::append::Proposal;
-use crate::proposer::overlay::Overlay;
 use crate::proposer::round::Round;
 use crate::state_machine::GroupState;
 
@@ -49,7 +48,6 @@ const BRIEF_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Evaluator {
     state: Arc<GroupState>,
-    overlay: Overlay,
     /// No brief evaluation is tried before this time, because an earlier one ran long.
     brief_from: Option<Instant>,
 }
@@ -80,7 +78,7 @@ struct Job {
     requests: Vec<Submission>,
     allowance: Allowance,
     fitting: Fitting,
-    /// The key slots that entries in flight may change; see `overlay.rs`.
+    /// The key slots that entries in flight may change; see `proposal/overlay.rs`.
     blocked: Vec<KeySlot>,
     /// The memory that an earlier try has lacked and waited for.
     lacked_bytes: u64,
@@ -88,17 +86,21 @@ struct Job {
 
 impl Evaluator {
     pub fn new(state: Arc<GroupState>) -> Self {
-        Self { state, overlay: Overlay::default(), brief_from: None }
+        Self { state, brief_from: None }
     }
 
     /// Drops the copies of keys whose entries are no longer in flight.
     pub fn forget_applied(&mut self) {
-        self.overlay.forget_applied(&self.state.keyspace);
+        self.state.overlay.lock().forget_applied(&self.state.keyspace);
     }
 
     /// Returns when [`Self::forget_applied`] may find something to drop. Cancel-safe.
     pub async fn may_forget(&self) {
-        self.overlay.shrinks().await;
+        let window = self.state.overlay.lock().window();
+        match window {
+            Some(window) => window.freed().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Takes the transactions that their connections have planned out of `submissions`, and proposes an entry for each.
@@ -122,9 +124,9 @@ impl Evaluator {
         round.await_applied().await
     }
 
-    /// To be called before `submissions` are proposed without an evaluation; see [`Overlay::release_for`].
+    /// To be called before `submissions` are proposed without an evaluation; see `Overlay::release_for`.
     pub fn release_for(&mut self, submissions: &[Submission]) {
-        self.overlay.release_for(submissions, &self.state);
+        self.state.overlay.lock().release_for(submissions, &self.state.keyspace, self.state.stamp());
     }
 
     /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain writes
@@ -150,7 +152,7 @@ impl Evaluator {
         let Evaluated { ops, growth_bytes, done: mut parts, unlogged, left, mut fitting, loan, .. } = evaluated;
         round.put_back(left);
         self.answer_unlogged(round.leader(), entry, unlogged);
-        self.overlay.end_entry(round.window(), entry.seq);
+        self.state.overlay.lock().end_entry(round.window(), entry.seq);
         if parts.is_empty() && ops.is_empty() {
             return Some(());
         }
@@ -201,14 +203,15 @@ impl Evaluator {
         let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
         // The apply turn may be taken: another thread holds it while it applies a long entry.
         let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
-        let blocked = || self.overlay.blocked_key_slots(round.window(), &requests).filter(|_| round.is_all_appended());
+        let blocked =
+            || state.overlay.lock().blocked_key_slots(round.window(), &requests).filter(|_| round.is_all_appended());
         let overlap = turn.and_then(|turn| Some((turn, blocked()?)));
         if overlap.is_none() && round.await_applied().await.is_none() {
             reroute(requests);
             return None;
         }
         let (_turn, blocked) = overlap.unzip();
-        self.overlay.begin_entry(round.window(), &state.keyspace);
+        state.overlay.lock().begin_entry(round.window(), &state.keyspace);
         let entry = round.next_entry();
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
@@ -219,7 +222,7 @@ impl Evaluator {
             let (done, unlogged, left) = Default::default();
             let Job { ops, fitting, .. } = job;
             Some(Evaluated { ops, growth_bytes: 0, done, unlogged, left, has_run_long: false, fitting, loan: None })
-        } else if is_brief && let Some(scratch) = &mut self.overlay.scratch {
+        } else if is_brief && let Some(scratch) = &mut state.overlay.lock().scratch {
             let evaluated = job.run(&self.state, scratch, None);
             self.brief_from = evaluated.has_run_long.then(|| Instant::now() + BRIEF_PAUSE);
             Some(evaluated)
@@ -244,7 +247,7 @@ impl Evaluator {
         }
         let mut evaluated = requests.iter().filter(|submission| submission.chunk.is_evaluated()).peekable();
         evaluated.peek().is_none()
-            || (self.overlay.scratch.is_some()
+            || (self.state.overlay.lock().scratch.is_some()
                 && self.brief_from.is_none_or(|from| from <= Instant::now())
                 && evaluated.clone().all(|submission| submission.chunk.may_be_brief())
                 && evaluated.map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX)
@@ -258,7 +261,8 @@ impl Evaluator {
         admission: &mut Admission,
         job: Job,
     ) -> Option<Evaluated> {
-        let (state, scratch, abandon) = (self.state.clone(), self.overlay.scratch.take(), Abandon::default());
+        let (state, scratch, abandon) =
+            (self.state.clone(), self.state.overlay.lock().scratch.take(), Abandon::default());
         let is_abandoned = abandon.0.clone();
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
@@ -276,7 +280,7 @@ impl Evaluator {
         };
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
-        self.overlay.scratch = Some(scratch);
+        self.state.overlay.lock().scratch = Some(scratch);
         let Fitting { peak, lacked, room, .. } = evaluated.fitting;
         if let Some(lacked) = lacked {
             // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.

@@ -21,7 +21,6 @@ mod evaluate;
 mod following;
 mod intake;
 mod open_entry;
-mod overlay;
 mod round;
 mod run;
 

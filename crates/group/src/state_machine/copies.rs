@@ -5,7 +5,7 @@
 //! deletions too, and for the entries that a leader has admitted itself.
 //!
 //! § Apply waits only for captures and reads, and abandons the captures that exceed its patience. Other holders need
-//! apply in order to release. So the proposer empties its overlay beforehand (`proposer/overlay.rs`), and the copy of
+//! apply in order to release. So apply first empties the proposer's overlay (`proposal/overlay.rs`), and the copy of
 //! an index's document is part of the op's own bound. The bytes that a COPY shares count as data, so they are free.
 
 use std::io;
@@ -106,6 +106,7 @@ impl GroupState {
         let mut key_slots: Vec<KeySlot> = copies.addresses().map(|address| address.key_slot).collect();
         key_slots.dedup();
         let _isolation = self.keyspace.isolate(key_slots);
+        self.overlay.lock().release(&self.keyspace);
         let (began, mut demand, mut has_asked) = (Instant::now(), None, false);
         loop {
             let (state, copies, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
@@ -118,10 +119,11 @@ impl GroupState {
             if let Some(claim) = self.claim_for_copies(bytes) {
                 return Ok(claim);
             }
-            if (bytes <= SMALL_BYTES_MAX && !has_captures)
-                || began.elapsed() >= WAIT_MAX
-                || self.refilled.takes(entry.log_id)
-            {
+            if (bytes <= SMALL_BYTES_MAX && !has_captures) || self.refilled.takes(entry.log_id) {
+                return Ok(Claim::default());
+            }
+            if began.elapsed() >= WAIT_MAX {
+                tracing::warn!(group = %self.id, bytes, "a write has waited too long for room to copy what reads hold");
                 return Ok(Claim::default());
             }
             if has_captures && began.elapsed() >= PATIENCE && demand.is_none() {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::indexing::Footprint;
 use crate::outcomes::{Fences, OutcomeTable};
-use crate::proposal::{Pending, Waiters, Watches};
+use crate::proposal::{Overlay, Pending, Waiters, Watches};
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
 use crate::state_machine::observer::Reporter;
@@ -43,6 +43,8 @@ pub struct GroupState {
     /// One permit, held while an entry is applied, a backup takes its image or the indexer takes a cut.
     pub apply_turn: Semaphore,
     pub pending: Pending,
+    /// Belongs to the proposer. Apply only empties it.
+    pub(crate) overlay: Mutex<Overlay>,
     pub outcomes: OutcomeTable,
     pub fences: Fences,
     pub waiters: Waiters,
@@ -149,6 +151,7 @@ impl GroupState {
             progress: Arc::default(),
             apply_turn: Semaphore::new(1),
             pending: Pending::default(),
+            overlay: Mutex::default(),
             outcomes: OutcomeTable::default(),
             fences: Fences::default(),
             waiters: Waiters::default(),

@@ -254,8 +254,8 @@ impl GroupState {
     /// An entry that this leader has admitted has kept `bytes` more than its bound. It began with an op of `command`.
     #[cold]
     pub(super) fn note_excess(&self, command: &str, bytes: u64) {
-        // Transfers answer for the copies that they cause.
-        if self.keyspace.has_old_versions() {
+        // Transfers answer for the copies that they cause, and what a COPY shares has counted as data all along.
+        if self.keyspace.has_old_versions() || bytes <= self.keyspace.shared_bytes_max() {
             return;
         }
         self.metrics.bounds_exceeded.increment(1);
