@@ -79,7 +79,8 @@ fn check_alive_and_equal(cluster: &mut Cluster) {
         eventually(WAIT, || format!("{:?}", digests()), || digests().windows(2).all(|pair| pair[0] == pair[1]));
     }
     for node in &cluster.nodes {
-        assert!(!node.log().contains("more memory than its bound"), "{}", node.log());
+        let log = node.log();
+        assert!(!log.contains("more memory than its bound") && !log.contains("waited too long for room"), "{log}");
     }
 }
 
@@ -186,6 +187,53 @@ fn a_sorted_set_that_fills_a_store_is_trimmed_in_every_form_that_fits() {
 #[ignore = "long"]
 fn a_sorted_set_that_fills_three_stores_is_trimmed_in_every_form_that_fits() {
     check_trims(3);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_transaction_trims_a_full_store_while_it_is_observed() {
+    let mut cluster = start(1, LIMIT_MIB / 2, "noeviction");
+    let step = fill_sorted_set(&cluster) / 10;
+    let (client, monitor) = (&mut connect(&cluster.nodes[0]), &mut connect(&cluster.nodes[0]));
+    assert_eq!(say(monitor, "MONITOR"), "OK");
+    say(client, "HELLO 3");
+    assert_eq!(say(client, "CONFIG SET notify-keyspace-events Em ; CLIENT TRACKING ON BCAST NOLOOP"), "OK ; OK");
+    // An invalidation would come among the replies.
+    let transaction = format!("MULTI ; ZREMRANGEBYSCORE z 0 ({step} ; DEL other ; EXEC ; PING ; PING");
+    assert_eq!(say(client, &transaction), format!("OK ; QUEUED ; QUEUED ; {step} 0 ; PONG ; PONG"));
+    let lines: Vec<_> = std::iter::repeat_with(|| receive(monitor)).take_while(|line| !line.contains("EXEC")).collect();
+    assert!(lines.last().is_some_and(|line| line.ends_with(r#""DEL" "other""#)), "{lines:?}");
+    check_alive_and_equal(&mut cluster);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_value_that_fills_a_store_is_renamed_without_a_wait_for_copies() {
+    let mut cluster = start(1, LIMIT_MIB / 2, "noeviction");
+    fill_sorted_set(&cluster);
+    let client = &mut connect(&cluster.nodes[0]);
+    let (mut reader, mark) = begin_backup(&cluster);
+    assert_eq!(say(client, "RENAME z y ; EXPIRE y 100000 ; RENAME y z ; DEL other"), "OK ; 1 ; OK ; 0");
+    // Only the first evaluation is done on another thread, and leaves nothing in the overlay.
+    for (from, to) in [("z", "y"), ("y", "z"), ("z", "y")] {
+        let transaction = format!("MULTI ; RENAME {from} {to} ; PERSIST {to} ; LREM todo 0 x ; EXEC");
+        assert!(say(client, &transaction).contains("QUEUED ; OK"));
+    }
+    let mut file = Vec::new();
+    reader.reader().read_to_end(&mut file).expect("the backup goes on");
+    assert!(file.ends_with(mark.as_bytes()));
+    check_alive_and_equal(&mut cluster);
+}
+
+#[test]
+#[ignore = "long"]
+fn trimming_the_source_of_a_copy_exceeds_no_bound() {
+    let mut cluster = start(1, LIMIT_MIB, "noeviction");
+    let client = &mut connect(&cluster.nodes[0]);
+    store_until(client, "ZADD z", |number| format!("{number} {number:0400}"), || true);
+    assert_eq!(say(client, "COPY z copy"), "1");
+    assert_eq!(say(client, "ZREMRANGEBYSCORE z 0 (1000"), "1000");
+    check_alive_and_equal(&mut cluster);
 }
 
 /// Begins a backup, and returns its connection and the mark with which a whole file ends.

@@ -24,11 +24,12 @@ use tokio::sync::oneshot;
 
 use crate::client::{Queued, Session, offload_if_long};
 use crate::evaluate::note::Note;
-use crate::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
+use crate::evaluate::proposal::caller;
+use crate::evaluate::request::{Answer, Caller, Piece, Request, Routable, Series, Work};
 use crate::evaluate::tally::Tally;
 use crate::evaluate::waiters_turn::WaitersTurn;
 use crate::leader::{Attempt, refusal_at, target_of};
-use crate::state::Shared;
+use crate::state::{Shared, Source};
 
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
@@ -57,11 +58,8 @@ pub async fn propose_planned(
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    if is_observed(shared, session) {
-        return Attempt::NotDone;
-    }
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
-    let (planned, weak_group, planner) = (series.clone(), Arc::downgrade(group), shared.clone());
+    let (planned, weak_group, planner) = (series.clone(), Arc::downgrade(group), caller(shared, session));
     let bytes = series.all().take(count).map(|request| request.bytes).sum();
     let (sender, mut took) = oneshot::channel();
     let plan_all = move |chunk: &mut Chunk, stamp| {
@@ -72,7 +70,7 @@ pub async fn propose_planned(
     let chunk =
         group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, series.clone(), plan_all);
     let Ok(chunk) = chunk else { return Attempt::NotDone };
-    submit(group, chunk, (series, count), move || took.try_recv().unwrap_or_default(), logged, session).await
+    submit(group, chunk, (series, count), move || took.try_recv().unwrap_or_default(), logged, shared, session).await
 }
 
 /// Like [`propose_planned`], for the series' first request, whatever its size.
@@ -83,10 +81,7 @@ pub async fn propose_whole(
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    if is_observed(shared, session) {
-        return Attempt::NotDone;
-    }
-    let (first, planning, planner) = (series.requests[0].clone(), group.clone(), shared.clone());
+    let (first, planning, planner) = (series.requests[0].clone(), group.clone(), caller(shared, session));
     let (chunk, bytes) = (group.new_chunk(session.protocol).in_database(session.database), first.0.bytes);
     let plan_first = move || {
         let (began, now) = (Boottime::now(), planning.time().clock);
@@ -94,7 +89,7 @@ pub async fn propose_whole(
         Some((chunk, Boottime::now().saturating_since(began)))
     };
     let Some((chunk, took)) = offload_if_long(bytes, plan_first).await.flatten() else { return Attempt::NotDone };
-    submit(group, chunk, (series, 1), move || took, logged, session).await
+    submit(group, chunk, (series, 1), move || took, logged, shared, session).await
 }
 
 /// Whether the request is too large for [`planned_count`], and needs no evaluation either.
@@ -115,6 +110,7 @@ async fn submit(
     (series, count): (&Arc<Series>, usize),
     took: impl FnOnce() -> Duration,
     logged: &mut Option<u64>,
+    shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
     chunk.follows = session.answered_by(group.id());
@@ -123,6 +119,11 @@ async fn submit(
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
             *logged = Some(entry);
+            if shared.monitors.is_in_use() {
+                let (series, caller) = (series.clone(), caller(shared, session));
+                let bytes = series.all().take(count).map(|request| request.bytes).sum();
+                Box::pin(offload_if_long(bytes, move || show_to_monitors(&series.requests[..count], &caller))).await;
+            }
             // As for the writes of a pipeline, the time of planning is shared out evenly.
             let (series, protocol, each) = (series.clone(), session.protocol, took() / count as u32);
             let bytes = ends.len() * ANSWER_WORK_BYTES;
@@ -134,9 +135,12 @@ async fn submit(
     }
 }
 
-/// Tracking and MONITOR follow a transaction's commands as they are evaluated.
-fn is_observed(shared: &Shared, session: &Session) -> bool {
-    session.cueing(shared).is_some() || shared.monitors.is_in_use()
+/// The connection itself shows MULTI, EXEC and the commands outside transactions.
+fn show_to_monitors(requests: &[Routable], caller: &Caller) {
+    let transactions = requests.iter().filter(|(request, _)| !request.is_plain());
+    for Queued { args, .. } in transactions.flat_map(|(request, _)| request.commands()) {
+        caller.shared.monitors.feed(Source::Client(caller.client.addr), caller.database, &args.args());
+    }
 }
 
 /// Writes that walk a collection are first left to an evaluation, which times them for SLOWLOG.
@@ -167,9 +171,13 @@ fn is_plain_write(Queued { row, args }: &Queued) -> bool {
 }
 
 /// Adds a transaction's ops to `chunk`. False if one of its commands does not pass the checks of an evaluation.
-fn plan((request, key_slot): &Routable, group: &Group, shared: &Shared, chunk: &mut Chunk, stamp: Timestamp) -> bool {
+fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &mut Chunk, stamp: Timestamp) -> bool {
+    let shared = &caller.shared;
     request.commands().iter().all(|Queued { row, args }| {
         let args = args.args();
+        if let Some(cueing) = caller.cueing {
+            cueing.cues(row, &args, caller.database).for_each(|cue| chunk.push_cue(cue));
+        }
         target_of(row, &args, shared).is_ok_and(|target| {
             ((target.key_slot == *key_slot && !target.is_joint) || shared.has_single_group() || Spread::is_on())
                 && refusal_at(group, target, &args, shared).is_none()
