@@ -4,6 +4,7 @@ use std::io::{BufRead, Read};
 
 use super::full_node_clients::{WAIT, call, connect, info};
 use crate::harness::cgroup::{check_within_limit, start_limited};
+use crate::harness::pushes::{check, tracker};
 use crate::harness::requests::{exchange, receive, say};
 use crate::harness::{Cluster, Connection, encode, eventually};
 
@@ -194,13 +195,11 @@ fn a_sorted_set_that_fills_three_stores_is_trimmed_in_every_form_that_fits() {
 fn a_transaction_trims_a_full_store_while_it_is_observed() {
     let mut cluster = start(1, LIMIT_MIB / 2, "noeviction");
     let step = fill_sorted_set(&cluster) / 10;
-    let (client, monitor) = (&mut connect(&cluster.nodes[0]), &mut connect(&cluster.nodes[0]));
-    assert_eq!(say(monitor, "MONITOR"), "OK");
-    say(client, "HELLO 3");
-    assert_eq!(say(client, "CONFIG SET notify-keyspace-events Em ; CLIENT TRACKING ON BCAST NOLOOP"), "OK ; OK");
+    let (client, monitor) = (&mut tracker(&cluster.nodes[0], "BCAST NOLOOP"), &mut connect(&cluster.nodes[0]));
+    assert_eq!(say(monitor, "CONFIG SET notify-keyspace-events Em ; MONITOR"), "OK ; OK");
     // An invalidation would come among the replies.
     let transaction = format!("MULTI ; ZREMRANGEBYSCORE z 0 ({step} ; DEL other ; EXEC ; PING ; PING");
-    assert_eq!(say(client, &transaction), format!("OK ; QUEUED ; QUEUED ; {step} 0 ; PONG ; PONG"));
+    check(client, &transaction, &["OK", "QUEUED", "QUEUED", &format!("{step} 0"), "PONG", "PONG"]);
     let lines: Vec<_> = std::iter::repeat_with(|| receive(monitor)).take_while(|line| !line.contains("EXEC")).collect();
     assert!(lines.last().is_some_and(|line| line.ends_with(r#""DEL" "other""#)), "{lines:?}");
     check_alive_and_equal(&mut cluster);
