@@ -1,7 +1,7 @@
 //! What HSCAN, SSCAN and ZSCAN share: the cursor, the options, the pattern and the start of the reply.
 //!
-//! A command calls [`Scan::begin`], takes a page from its collection (a small one is a single page), passes that to
-//! [`Scan::select`], and writes the elements that it gets back.
+//! A command calls [`Scan::begin`], takes a page from its collection (a small one is a single page), and passes that
+//! to [`Scan::answer`].
 
 use kvorum_keyspace::{CollectionType, ValueType};
 use kvorum_protocol::Reply;
@@ -9,7 +9,6 @@ use kvorum_protocol::Reply;
 use crate::errors::{HashError, SortedSetError, WireError};
 use crate::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
 use crate::spec::read_view::Db;
-use crate::spec::replies::push_scratch;
 use crate::spec::sample::ELEMENT_WORK_BYTES;
 
 const COUNT_DEFAULT: usize = 10;
@@ -37,7 +36,8 @@ impl<'a> Scan<'a> {
         let cursor = cursor.ok_or(WireError::InvalidCursor)?;
         // As in Redis, the options are not checked if the key is missing.
         let Some(collection) = db.get::<T>(key)? else {
-            reply_start(0, 0, reply);
+            reply_cursor(0, reply);
+            reply.array(0);
             return Ok(None);
         };
         let mut scan = Self { cursor, count: COUNT_DEFAULT, with_values: T::TYPE != ValueType::Set, pattern: None };
@@ -58,32 +58,34 @@ impl<'a> Scan<'a> {
         Ok(Some((collection, scan)))
     }
 
-    /// Takes the next cursor and a page of elements. Returns those whose member matches, and writes the reply up to
-    /// the first of them.
-    pub fn select<E>(
+    /// Takes the next cursor and a page of elements. Writes the reply, in which `write` adds the words of each
+    /// element whose member matches.
+    pub fn answer<E>(
         &self,
         (next_cursor, page): (u64, impl Iterator<Item = E>),
         member_of: impl Fn(&E) -> &[u8],
         db: &mut Db<'_>,
         reply: &mut Reply,
-    ) -> Result<Vec<E>, WireError> {
-        let (mut selected, mut steps) = (Vec::new(), GLOB_STEPS_MAX);
+        write: impl Fn(E, &mut Db<'_>, &mut Reply) -> Result<(), WireError>,
+    ) -> Result<(), WireError> {
+        reply_cursor(next_cursor, reply);
+        let (start, mut count, mut steps) = (reply.len(), 0, GLOB_STEPS_MAX);
         for element in page {
             let member = member_of(&element);
             let steps_max = self.pattern.map_or(0, |pattern| pattern.len().saturating_mul(member.len() + 1));
             db.work(steps_max.saturating_add(ELEMENT_WORK_BYTES))?;
             steps = steps.saturating_add(GLOB_STEPS_PER_BYTE * (member.len() + 1));
             if self.pattern.map_or(Ok(true), |pattern| glob_matches(pattern, member, &mut steps))? {
-                push_scratch(&mut selected, element, reply)?;
+                write(element, db, reply)?;
+                count += 1;
             }
         }
-        reply_start(next_cursor, selected.len() * (1 + usize::from(self.with_values)), reply);
-        Ok(selected)
+        reply.array_since(start, count * (1 + usize::from(self.with_values)));
+        Ok(())
     }
 }
 
-fn reply_start(next_cursor: u64, word_count: usize, reply: &mut Reply) {
+fn reply_cursor(next_cursor: u64, reply: &mut Reply) {
     reply.array(2);
     reply.bulk(IntegerText::new(next_cursor.cast_signed()).as_bytes());
-    reply.array(word_count);
 }

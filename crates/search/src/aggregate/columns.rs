@@ -198,6 +198,7 @@ impl Reader<'_> {
                 (_, None) => (),
             }
         }
+        record.other_fields.reserve_exact(found.others.len());
         for (name, text) in found.others {
             match self.columns.get(&name[..]) {
                 Some(filled) => fill(&mut record.cells, filled, text, meter)?,

@@ -98,6 +98,7 @@ impl Fold {
         } else if other.rows.iter().any(|(_, record)| record.cells.len() != width) {
             return Err(AggregateError::Misunderstood.into());
         }
+        self.rows.reserve(other.rows.len());
         other.rows.into_iter().try_for_each(|row| self.keep(segment, row, meter))
     }
 

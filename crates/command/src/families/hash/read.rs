@@ -98,11 +98,9 @@ fn hrandfield(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<
 
 fn hscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let Some((hash, scan)) = Scan::begin::<Hash>(args, db, reply)? else { return Ok(()) };
-    for field in scan.select(hash.scan(scan.cursor, scan.count), |field| field.name, db, reply)? {
+    let write = |field: Field<'_>, db: &mut Db<'_>, reply: &mut Reply| {
         reply_element(field.name, db, reply)?;
-        if scan.with_values {
-            reply_element(field.value, db, reply)?;
-        }
-    }
-    Ok(())
+        if scan.with_values { reply_element(field.value, db, reply) } else { Ok(()) }
+    };
+    scan.answer(hash.scan(scan.cursor, scan.count), |field| field.name, db, reply, write)
 }

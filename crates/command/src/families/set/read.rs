@@ -55,6 +55,6 @@ fn srandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
 
 fn sscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let Some((set, scan)) = Scan::begin::<Set>(args, db, reply)? else { return Ok(()) };
-    let members = scan.select(set.scan(scan.cursor, scan.count), |member| member, db, reply)?;
-    members.iter().try_for_each(|member| reply_element(member, db, reply))
+    let page = set.scan(scan.cursor, scan.count);
+    scan.answer(page, |member| member, db, reply, |member, db, reply| reply_element(&member, db, reply))
 }

@@ -111,12 +111,13 @@ fn zrandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
 
 fn zscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let Some((zset, scan)) = Scan::begin::<SortedSet>(args, db, reply)? else { return Ok(()) };
-    for (member, score) in scan.select(zset.scan(scan.cursor, scan.count), |(member, _)| member, db, reply)? {
+    let write = |(member, score): (&[u8], f64), db: &mut Db<'_>, reply: &mut Reply| {
         reply_element(member, db, reply)?;
         if scan.with_values {
             // A string in RESP3 too.
             reply.bulk(double_text(score).as_bytes());
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    scan.answer(zset.scan(scan.cursor, scan.count), |(member, _)| member, db, reply, write)
 }

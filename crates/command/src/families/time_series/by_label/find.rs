@@ -18,6 +18,8 @@ const PART_BYTES_MAX: usize = 256 << 20;
 /// What a series counts for beside its key, its labels and its samples, and what a label does beside its text.
 const SERIES_BYTES: usize = 256;
 const LABEL_BYTES: usize = 64;
+/// A part with more series gets a list for as many as its room holds.
+const FEW_SERIES_MAX: usize = 4096;
 
 /// A series as it goes into the reply. Leaders send it to the client's node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,6 +102,10 @@ impl LabelQuery {
             return part.charge(0);
         }
         part.charge(found.content_bytes())?;
+        // A list that keeps doubling leaves as much freed memory behind as it takes.
+        if part.series.len() == FEW_SERIES_MAX {
+            part.series.reserve_exact(scope.room_bytes.min(PART_BYTES_MAX).saturating_sub(part.bytes) / SERIES_BYTES);
+        }
         part.series.push(found);
         Ok(())
     }
