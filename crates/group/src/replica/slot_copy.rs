@@ -15,6 +15,7 @@ use crate::state_machine::{CopyHead, GroupState};
 
 /// A page is longer only for a long key.
 const PAGE_BYTES_MAX: usize = 160 << 10;
+const FRAME_HEAD_BYTES: usize = 6;
 
 /// Like a backup's image, it costs only the records that writers replace before they are sent.
 pub struct SlotImage {
@@ -63,7 +64,9 @@ impl SlotImage {
     /// Blocks.
     pub fn next_frames(&mut self, bytes_min: usize) -> Option<Vec<u8>> {
         let mut capture = self.state.keyspace.resume_capture(self.capture.take()?);
-        let (mut frames, mut page) = (Vec::new(), Vec::new());
+        // Buffers that grow leave a freed block of each size behind, on each thread that has its turn here.
+        let mut frames = Vec::with_capacity(bytes_min + FRAME_HEAD_BYTES + PAGE_BYTES_MAX);
+        let mut page = Vec::with_capacity(PAGE_BYTES_MAX);
         while frames.len() < bytes_min {
             if self.begun.is_none() {
                 let Some(export) = self.ahead.next_of(&mut capture) else { break };

@@ -12,7 +12,7 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
         return match shared.replication.supply.answer(&args[2]).await {
-            Ok(answer) => reply.bulk(&answer),
+            Ok(answer) => reply.bulk_pieces(answer.len(), [answer.into()]),
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
     }
