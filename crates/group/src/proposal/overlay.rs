@@ -111,8 +111,8 @@ impl Overlay {
         }
     }
 
-    /// Empties the scratch keyspace. § Apply may call this too, since it holds its turn: an evaluation either holds that
-    /// turn itself, or has waited until nothing is left to apply.
+    /// Empties the scratch keyspace. § Apply may call this too, since it holds its turn: an evaluation either holds
+    /// that turn itself, or has waited until nothing is left to apply.
     pub fn release(&mut self, source: &Keyspace) {
         if let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) {
             scratch.clear(source);

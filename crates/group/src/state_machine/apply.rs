@@ -57,6 +57,11 @@ pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
     }
 }
 
+/// Whether a look at each key of the batch must be left to another thread. `extra_ops` is its `extra_ops_max`.
+pub(super) fn is_long_to_size(batch: &Batch, extra_ops: usize) -> bool {
+    extra_ops > APPLIED_AT_ONCE || batch.0.len() as u64 > READ_BYTES_MAX
+}
+
 pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
     // Even a look at each op of a huge transaction would hold up heartbeats.

@@ -15,12 +15,11 @@ use std::time::Duration;
 
 use kvorum_command::{Copies, Outline, Precision};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_raft::log::READ_BYTES_MAX;
 use kvorum_raft::{Batch, Entry, batch, blocking};
 use openraft::EntryPayload;
 use tokio::time::Instant;
 
-use crate::state_machine::apply::APPLIED_AT_ONCE;
+use crate::state_machine::apply::{APPLIED_AT_ONCE, is_long_to_size};
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::room::{Claim, Thread};
 
@@ -80,14 +79,18 @@ impl GroupState {
     }
 
     /// Returns when `entry` may be applied. § The caller holds the turn to apply, which most captures need to begin.
-    pub(super) async fn await_room_to_copy(self: &Arc<Self>, entry: &Entry) -> io::Result<CopyRoom<'_>> {
+    pub(super) async fn await_room_to_copy(
+        self: &Arc<Self>,
+        entry: &Entry,
+        extra_ops: usize,
+    ) -> io::Result<CopyRoom<'_>> {
         let EntryPayload::Normal(batch) = &entry.payload else { return Ok(CopyRoom::default()) };
         let find = |precision| {
             let (state, batch) = (self.clone(), batch.clone());
             move || state.copies_of(&batch, precision)
         };
         let quick = find(Precision::Quick);
-        let copies = if batch.0.len() as u64 <= READ_BYTES_MAX { quick() } else { blocking(quick).await? };
+        let copies = if is_long_to_size(batch, extra_ops) { blocking(quick).await? } else { quick() };
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
             return Ok(CopyRoom { _claim: claim, _lack: None });
         }

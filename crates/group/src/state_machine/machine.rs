@@ -144,7 +144,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
                 Box::pin(state.fetch_for(&entry, extra_ops)).await?;
             }
             let _copy_room = match state.may_lack_room_to_copy(extra_ops) {
-                true => Some(Box::pin(state.await_room_to_copy(&entry)).await?),
+                true => Some(Box::pin(state.await_room_to_copy(&entry, extra_ops)).await?),
                 false => None,
             };
             // The keys may have been dropped during the waits above.

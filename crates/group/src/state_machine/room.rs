@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kvorum_keyspace::Picked;
-use kvorum_raft::log::{GroupLog, READ_BYTES_MAX};
+use kvorum_raft::log::GroupLog;
 use kvorum_raft::{Batch, Entry, LogId, blocking, pause, rest};
 use kvorum_runtime::ledger::{Balance, Grant, Ledger, POLL_INTERVAL, Part, signed};
 use kvorum_runtime::planted::{self, Bug};
@@ -27,6 +27,7 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::state_machine::apply::is_long_to_size;
 use crate::state_machine::catch_up::{CatchUp, Course};
 use crate::state_machine::cold_keys::needed_stubs;
 use crate::state_machine::copies::CopyWait;
@@ -198,15 +199,14 @@ impl GroupState {
         let (EntryPayload::Normal(batch), false) = (&entry.payload, self.is_admitted(entry.log_id)) else {
             return Ok(Claim(None));
         };
-        let cold_bytes =
-            if self.room.sweep.get().is_some() { Box::pin(self.size_fetch(batch, thread)).await? } else { 0 };
+        let (is_long, spills) = (is_long_to_size(batch, extra_ops), self.room.sweep.get().is_some());
+        let cold_bytes = if spills { Box::pin(self.size_fetch(batch, is_long, thread)).await? } else { 0 };
         if self.room.has_plenty(batch.0.len(), guessed_bytes(batch.0.len(), extra_ops).saturating_add(cold_bytes)) {
             return Ok(Claim(None));
         }
         let (state, shared, index) = (self.clone(), batch.clone(), entry.log_id.index);
         let bound = move || bounded_bytes(&state.keyspace, index, &shared);
-        let bytes_max =
-            if batch.0.len() as u64 <= READ_BYTES_MAX { bound() } else { Box::pin(thread.run(bound)).await? };
+        let bytes_max = if is_long { Box::pin(thread.run(bound)).await? } else { bound() };
         if let Some(claim) = self.room.claim(
             bytes_max.saturating_add(cold_bytes),
             self.room.margin_bytes(self.room.ledger.balance().reserve_bytes),
@@ -223,14 +223,14 @@ impl GroupState {
     }
 
     /// The memory of the cold strings that the batch needs. A replica that has outrun the sweep first waits for it.
-    async fn size_fetch(self: &Arc<Self>, batch: &Batch, thread: Thread) -> io::Result<u64> {
+    async fn size_fetch(self: &Arc<Self>, batch: &Batch, is_long: bool, thread: Thread) -> io::Result<u64> {
         // § A log in memory would grow meanwhile. Only a wait for room keeps new entries out.
         if !self.has_replayed() || self.room.log.as_ref().is_some_and(GroupLog::is_on_disk) {
             self.room.await_sweep(thread).await?;
         }
         let (state, shared) = (self.clone(), batch.clone());
         let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
-        if batch.0.len() as u64 <= READ_BYTES_MAX { Ok(size()) } else { thread.run(size).await }
+        if is_long { thread.run(size).await } else { Ok(size()) }
     }
 
     /// Returns when a large entry may be read back from the log's files; `None` if apply will leave it out.
