@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from harness.client import LOOPBACK, ask, cli, encode
-from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_on
+from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_for, wait_on
 from harness.options import make_parser
 from harness.programs import find
 from harness.standby import becomes_equal
@@ -54,6 +54,9 @@ REPLY_COPIES_MAX = 3
 SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 SETTLING_SECONDS = 1.5
+# A node that takes less processor time than this in a third of that time has no work left from before.
+IDLE_SECONDS_MAX = 0.03
+IDLE_WAIT_SECONDS_MAX = 30
 # With these commands a client asks the server to hold something.
 HOLDING = {"eval", "eval_ro", "watch", "subscribe", "psubscribe", "ssubscribe"}
 END = b"end of the load"
@@ -129,10 +132,22 @@ def start_proxy(launch: Launcher, options: argparse.Namespace, leader: Node) -> 
     return proxy
 
 
+def settle(node: Node) -> None:
+    """Waits for the end of a defragmentation or a snapshot, whose processor time would count for the next load."""
+
+    def is_idle() -> bool:
+        before = node.cpu_seconds()
+        time.sleep(SETTLING_SECONDS / 3)
+        return node.cpu_seconds() - before < IDLE_SECONDS_MAX
+
+    time.sleep(SETTLING_SECONDS * 2 / 3)
+    wait_for(is_idle, IDLE_WAIT_SECONDS_MAX)
+
+
 def measure(nodes: list[Node], run: Callable[[], Outcome]) -> Cost:
     for node in nodes:
         ask(node.port, "MEMORY PURGE")
-    time.sleep(SETTLING_SECONDS)
+    settle(nodes[0])
     reset_peaks(nodes)
     charges, began = [node.charge() for node in nodes], nodes[0].cpu_seconds()
     outcome = run()
@@ -202,7 +217,7 @@ class Sweep:
         size, seconds = math.ceil(self.size / 10 / BULK) * BULK, {}
         with launcher() as launch:
             leader = self.start(launch, size)[0]
-            time.sleep(SETTLING_SECONDS)
+            settle(leader)
             for line in self.lines:
                 request, began = requests_of(line, size)[0], leader.cpu_seconds()
                 run_load(leader.port, request)
