@@ -7,6 +7,7 @@
 //! `group/proposal/evaluation/memory.rs` reserves these bytes on a scratch keyspace, and
 //! `group/state_machine/copies.rs` makes room for them at apply. `allocation_tests` checks them.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use kvorum_keyspace::types::bloom::BloomFilter;
@@ -84,6 +85,15 @@ struct Case<'a> {
     row: &'static Row,
     keyspace: &'a Keyspace,
     precision: Precision,
+    known: Known,
+}
+
+/// § What takes a look at all of an op's words is found once, since the op may have as many keys as words.
+#[derive(Default)]
+struct Known {
+    extent: OnceCell<Option<Extent>>,
+    popped_count: OnceCell<u64>,
+    touched_of_stream: OnceCell<Touched>,
 }
 
 impl Copies {
@@ -98,7 +108,7 @@ impl Copies {
         let mut origins = Origins { of_name: BTreeMap::new(), of_database: std::array::from_fn(|number| number as u8) };
         for op in ops {
             let Some(row) = table::row_of(op.header.code) else { continue };
-            let case = Case { op, row, keyspace, precision };
+            let case = Case { op, row, keyspace, precision, known: Known::default() };
             copies.add(&case, &origins, stamp);
             if table::moves_values(op.header.code) || row.name == "copy" {
                 for stored in origins.follow(&case) {
@@ -255,8 +265,14 @@ impl Case<'_> {
                     self.op.with_args(|args| families::unlisted_member_count(name, args, &value.clone().into()));
                 Touched::RangeAndPlaces(count.unwrap_or(0) as u64)
             }
-            ValueType::Stream => self.touched_of_stream(word_count),
-            ValueType::Json if self.op.extent().is_some_and(|extent| extent != Extent::Request) => {
+            ValueType::Stream => *self.known.touched_of_stream.get_or_init(|| self.touched_of_stream(word_count)),
+            ValueType::Json
+                if self
+                    .known
+                    .extent
+                    .get_or_init(|| self.op.extent())
+                    .is_some_and(|extent| extent != Extent::Request) =>
+            {
                 Touched::Places(ALL_PLACES)
             }
             ValueType::Bloom => per_word(BloomFilter::from(value.clone()).probe_count() as u64 + 1),
@@ -299,8 +315,10 @@ impl Case<'_> {
 
     /// A pop's count is its last word, if it has one.
     fn popped_count(&self) -> u64 {
-        let last = self.op.words().skip(1).last().filter(|_| !self.row.name.starts_with("bzpop"));
-        last.and_then(parse_integer).map_or(1, i64::unsigned_abs)
+        *self.known.popped_count.get_or_init(|| {
+            let last = self.op.words().skip(1).last().filter(|_| !self.row.name.starts_with("bzpop"));
+            last.and_then(parse_integer).map_or(1, i64::unsigned_abs)
+        })
     }
 
     fn removed_item_count(&self, list: &List) -> u64 {
