@@ -1,6 +1,6 @@
 //! The memory that one group's writes may use. Hot path.
 
-use kvorum_command::{Outline, Peak, grows};
+use kvorum_command::{OpCode, Outline, Peak, grows};
 use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 const FREEING_BYTES_MAX: i64 = 4 << 20;
 /// As under `maxmemory`, small writes run until the data is beyond the capacity. They may take it this far beyond.
 const OVERSHOOT_BYTES_MAX: i64 = 2 << 20;
+/// The bound of an EXPIRE or RENAME of ordinary keys.
+const SLIGHT_BYTES_MAX: u64 = 8 << 10;
 /// An entry is held this many times while it is received, logged and applied.
 const ENTRY_COPIES: u64 = 2;
 
@@ -127,11 +129,15 @@ impl Room {
     ///
     /// § An op that is allowed when memory is full may still keep some, as XREADGROUP does. So may a script that has
     /// deleted first or has `allow-oom`. What such ops keep must end close to the capacity, or they would add up beyond
-    /// the limit.
+    /// the limit. Gaps can lower the capacity far below the data. An expiry or a new name takes only a few bytes for
+    /// each key, so those then run for as long as memory is free.
     pub fn admits(self, op: Outline<'_>, ahead: Peak, own: Peak) -> bool {
         let (grows, peak) = (grows(op.header.code), ahead.then(own));
         let overshoot_bytes = match lasting_bytes(own) {
             0 => i64::MAX,
+            _ if is_expiry_or_rename(op.header.code) && self.fits(peak) && own.kept_bytes <= SLIGHT_BYTES_MAX => {
+                i64::MAX
+            }
             OVERSHOOT_BYTES_MAX.. if grows => 0,
             _ if grows && !self.is_for_evaluation => OVERSHOOT_BYTES_MAX,
             _ => 2 * FREEING_BYTES_MAX,
@@ -194,4 +200,31 @@ pub(crate) fn needed_bytes(peak: Peak) -> u64 {
 #[inline]
 fn lasting_bytes(peak: Peak) -> i64 {
     signed(peak.kept_bytes.saturating_add(peak.shared_bytes).max(peak.counted_bytes.min(peak.logged_bytes)))
+}
+
+fn is_expiry_or_rename(code: OpCode) -> bool {
+    use OpCode as C;
+    matches!(code, C::EXPIRE | C::PEXPIRE | C::EXPIREAT | C::PEXPIREAT | C::PERSIST | C::RENAME | C::RENAMENX)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kvorum_command::op::encode;
+    use kvorum_protocol::slot::KeySlot;
+
+    use super::*;
+
+    #[test]
+    fn a_store_far_beyond_its_capacity_takes_expiries_while_memory_is_free() {
+        let admits = |code, free_bytes| {
+            let spare =
+                Spare { free_bytes, growth_bytes: -(20 << 20), hoped_bytes: 0, is_low: false, replica_count: 1 };
+            let mut ops = BytesMut::new();
+            encode(&mut ops, code, KeySlot::of_key(b"k"), |_| Ok(())).unwrap();
+            Room::local(spare).admits(Outline::all(&ops).next().unwrap(), Peak::default(), Peak::keeping(500))
+        };
+        assert!(admits(OpCode::EXPIRE, 8 << 20) && admits(OpCode::RENAME, 8 << 20));
+        assert!(!admits(OpCode::EXPIRE, 0) && !admits(OpCode::SET, 8 << 20));
+    }
 }
