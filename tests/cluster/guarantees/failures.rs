@@ -323,13 +323,7 @@ fn snapshots_bring_back_restarted_and_new_replicas_after_the_log_was_purged() {
     let check = |cluster: &Cluster| {
         let mut client = cluster.client();
         for index in (0..12_000).step_by(17) {
-            let mut reply = Reply::Null;
-            // On a busy machine the group may be between two leaders.
-            let is_served = || {
-                reply = client.call(&["GET", &format!("{{s}}{index}")]).expect("answers");
-                !reply.text().starts_with("CLUSTERDOWN")
-            };
-            eventually(Duration::from_secs(30), || format!("key {index} is served"), is_served);
+            let reply = client.call(&["GET", &format!("{{s}}{index}")]).expect("answers");
             assert_eq!(reply, Reply::Bulk(format!("{index}{value}").into_bytes()), "{VIOLATION}key {index}");
         }
     };
