@@ -24,15 +24,19 @@ impl Remote {
         Ok(Self { prefix: if text.ends_with([':', '/']) { text.to_owned() } else { format!("{text}/") } })
     }
 
-    /// Stores the file as `name`, and returns its remote path. § Some storage shows a file while it is written, so the
-    /// file gets its name only after rclone has compared it with the original.
+    /// Stores the file as `name`, and returns its remote path. § A partial file never has that name: storage that may
+    /// show a file while it is written gets it under a temporary name, until rclone has compared it with the original.
     pub(crate) fn upload(&self, file: &Path, name: &str) -> Result<String, TransferError> {
         // rclone would take a relative path with a colon for a remote.
         let file = std::path::absolute(file).map_err(TransferError::of_file(file))?;
         let path = format!("{}{name}", self.prefix);
-        let partial = format!("{path}.partial");
-        rclone("copyto", &[&file.to_string_lossy(), &partial])?;
-        rclone("moveto", &[&partial, &path])?;
+        if is_object_store(&rclone("backend", &["features", &self.prefix])?) {
+            rclone("copyto", &[&file.to_string_lossy(), &path])?;
+        } else {
+            let partial = format!("{path}.partial");
+            rclone("copyto", &[&file.to_string_lossy(), &partial])?;
+            rclone("moveto", &[&partial, &path])?;
+        }
         // With a variable such as RCLONE_DRY_RUN, rclone succeeds and stores nothing.
         if self.list()?.lines().any(|found| found == name) { Ok(path) } else { Err(TransferError::NotUploaded(path)) }
     }
@@ -47,6 +51,17 @@ impl Remote {
     fn list(&self) -> Result<String, TransferError> {
         rclone("lsf", &["--files-only", &self.prefix])
     }
+}
+
+/// Whether the output of `rclone backend features` describes a store like S3. Such a store shows an object only once it
+/// is whole, and a rename there is a copy and a delete.
+///
+/// § Buckets alone do not tell, because rclone counts SMB's shares as buckets. Neither does `PartialUploads`, which
+/// older releases of rclone lack.
+fn is_object_store(description: &str) -> bool {
+    let description: serde_json::Value = serde_json::from_str(description).unwrap_or_default();
+    let feature = |name: &str| description.get("Features")?.get(name)?.as_bool();
+    feature("BucketBased") == Some(true) && feature("Move") == Some(false) && feature("PartialUploads") != Some(true)
 }
 
 /// The names to delete. § `new` stays even if the clock was turned back, and partial files never count as backups.
@@ -79,6 +94,21 @@ mod tests {
         }
         for text in ["", "bucket", "/mnt/a:b", "s3://bucket", ":s3:bucket", "store,secret_access_key=x:a", "-v:a"] {
             assert!(Remote::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_storage_with_buckets_and_without_a_rename_is_an_object_store() {
+        for (features, expected) in [
+            (r#""BucketBased": true, "Move": false"#, true),
+            (r#""BucketBased": true, "Move": false, "PartialUploads": false"#, true),
+            (r#""BucketBased": true, "Move": false, "PartialUploads": true"#, false),
+            (r#""BucketBased": true, "Move": true"#, false),
+            (r#""BucketBased": false, "Move": false"#, false),
+            (r#""BucketBased": true"#, false),
+            ("not JSON", false),
+        ] {
+            assert_eq!(is_object_store(&format!(r#"{{"Features": {{{features}}}}}"#)), expected, "{features}");
         }
     }
 
