@@ -1,15 +1,20 @@
 """Runs the backup commands of the systemd unit and the chart with rclone, against SeaweedFS's S3 server on loopback."""
 
+import contextlib
 import json
 import os
 import re
+import signal
+import socket
 import subprocess
+import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from string import Template
 
 from checking import CONF, PASSWORD, ROOT, WAIT_SECONDS_MAX, client, get, ok, run, wait
-from containers import Network
+from containers import Network, relay
 from helm_checks import MINIMAL, pod_templates, render
 
 HOST = "127.0.0.1"
@@ -20,6 +25,8 @@ MANUAL = (ROOT / "docs/operate/backup.md").read_text().split("### To object stor
 OLD = [f"kvorum-2001010{day}T000000Z.rdb" for day in (1, 2)]
 PARTIAL = "kvorum-20010103T000000Z.rdb.partial"
 FOREIGN = {"dump.rdb", f"{OLD[0]}.kept", f"other/{OLD[0]}"}
+# Enough for an upload in two parts, since rclone's parts have 5 MiB.
+LARGE_MIB = 8
 Variables = dict[str, str]
 
 
@@ -81,6 +88,12 @@ def store_old_files(backups: Path, variables: Variables) -> None:
     wait("the first upload", lambda: run("rclone", "copy", seed, REMOTE, env=variables) is not None)
 
 
+def assert_fails(backups: Path, variables: Variables, expected: str) -> None:
+    command = unit_command(backups, variables)
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    assert done.returncode == 1 and expected in done.stderr and SECRET not in done.stdout + done.stderr, done
+
+
 def check_failures(backups: Path, variables: Variables) -> None:
     for fault, expected in (
         ({"RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY": f"{SECRET}-wrong"}, "rclone copyto failed"),
@@ -89,13 +102,80 @@ def check_failures(backups: Path, variables: Variables) -> None:
         ({"PATH": variables["PATH"].split(":")[0]}, "cannot run rclone"),
         ({"FLAGS": f"--upload store,secret_access_key={SECRET}:bucket"}, "--upload needs"),
     ):
-        faulty = variables | fault | {"RCLONE_RETRIES": "1"}
-        command = unit_command(backups, faulty)
-        done = subprocess.run(command, env=faulty, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-        assert done.returncode == 1 and expected in done.stderr and SECRET not in done.stdout + done.stderr, done
+        assert_fails(backups, variables | fault | {"RCLONE_RETRIES": "1"}, expected)
     assert set(os.listdir(backups)) == {*OLD, "kvorum-not-uploaded.rdb"}
     assert uploaded(variables) == {*OLD, PARTIAL, *FOREIGN} and recorded() == 0
     ok("upload: failures delete nothing, leave one local file, show no secret and are not recorded")
+
+
+@contextlib.contextmanager
+def breaking_link(bytes_max: int) -> Iterator[str]:
+    """Yields an endpoint that leads to the S3 server, until it has carried `bytes_max` to it."""
+    carried = 0
+
+    def send(near: socket.socket, far: socket.socket) -> None:
+        nonlocal carried
+        with near, far, contextlib.suppress(OSError):
+            while (received := near.recv(65536)) and (carried := carried + len(received)) < bytes_max:
+                far.sendall(received)
+            for end in near, far:
+                end.shutdown(socket.SHUT_RDWR)
+
+    def accept() -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                near, far = listener.accept()[0], socket.create_connection((HOST, 8333))
+                threading.Thread(target=send, args=(near, far), daemon=True).start()
+                threading.Thread(target=relay, args=(far, near), daemon=True).start()
+
+    with socket.create_server((HOST, 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield f"http://{HOST}:{listener.getsockname()[1]}"
+    assert carried >= bytes_max, "the upload did not get as far as the break"
+
+
+def check_broken_link(backups: Path, variables: Variables) -> None:
+    before = uploaded(variables), recorded()
+    for single_part_max in "1G", "0":
+        with breaking_link((LARGE_MIB - 1) << 20) as endpoint:
+            faulty = variables | {
+                "RCLONE_CONFIG_STORE_ENDPOINT": endpoint,
+                "RCLONE_CONFIG_STORE_UPLOAD_CUTOFF": single_part_max,
+                "RCLONE_CONFIG_STORE_UPLOAD_CONCURRENCY": "1",
+                "RCLONE_RETRIES": "1",
+                "RCLONE_LOW_LEVEL_RETRIES": "1",
+            }
+            assert_fails(backups, faulty, "rclone copyto failed")
+        assert (uploaded(variables), recorded()) == before
+    ok("upload: a link that breaks midway leaves no object and deletes none, with one part and with several")
+
+
+def check_versioned_bucket(backups: Path, variables: Variables) -> None:
+    run("rclone", "mkdir", "store:versioned", env=variables)
+    run("rclone", "backend", "versioning", "store:versioned", "Enabled", env=variables)
+    run(*unit_command(backups, variables | {"FLAGS": "--upload store:versioned"}), env=variables)
+    versions = run("rclone", "lsf", "--s3-versions", "store:versioned", env=variables).split()
+    assert versions == [max(os.listdir(backups))], versions
+    ok("upload: a versioned bucket stores a backup once")
+
+
+def check_file_system(backups: Path, variables: Variables) -> None:
+    """A file system shows a file while it is written."""
+    folder = backups.with_name("file-system")
+    folder.mkdir()
+    for name in OLD:
+        (folder / name).write_text("old")
+    variables = variables | {"RCLONE_CONFIG_DISK_TYPE": "local", "FLAGS": f"--upload disk:{folder}"}
+    with subprocess.Popen(unit_command(backups, variables), env=variables | {"RCLONE_BWLIMIT": "1k"}) as backup:
+        (partial,) = wait("a part of the upload", lambda: set(os.listdir(folder)) - set(OLD))
+        os.kill(int(Path(f"/proc/{backup.pid}/task/{backup.pid}/children").read_text()), signal.SIGKILL)
+    assert backup.returncode == 1 and partial.endswith(".partial") and set(os.listdir(folder)) == {*OLD, partial}
+    failed_at = time.time()
+    wait("a new name", lambda: time.time() > failed_at + 1)
+    run(*unit_command(backups, variables), env=variables)
+    new = max(os.listdir(backups))
+    assert set(os.listdir(folder)) == {OLD[1], new} and (folder / new).read_bytes() == (backups / new).read_bytes()
+    ok("upload: on a file system, a killed upload has no backup's name, and the next upload deletes it")
 
 
 def check(network: Network) -> None:
@@ -131,3 +211,8 @@ def check(network: Network) -> None:
     run("sh", "-ec", restore, env=variables, cwd=network.directory)
     assert node.get("key") == "later"
     ok("upload: the chart's job stores a backup, and the manual's commands restore it")
+
+    node.set("large", os.urandom(LARGE_MIB << 20))
+    check_broken_link(backups, variables)
+    check_file_system(backups, variables)
+    check_versioned_bucket(backups, variables)
