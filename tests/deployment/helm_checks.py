@@ -17,6 +17,8 @@ EVERYTHING = {
     "auth": {"existingSecret": "login"},
     "tls": {"enabled": True, "existingSecret": "certificate"},
     "sourceAuthorities": {"existingConfigMap": "authorities"},
+    "standbyAddress": ["west.example.com:6379"],
+    "pairService": {"enabled": True, "sourceRanges": ["10.0.0.0/8"]},
     "zones": {"enabled": True},
     "sentinel": {"enabled": True, "auth": True},
     "monitoring": {"enabled": True, "alerts": True, "disabledAlerts": ["KvorumNoBackup"], "dashboard": True},
@@ -38,6 +40,13 @@ REFUSED = {
     "mode=cluster,spread={cache:}": "spread needs mode=plain",
     "spread={cache:*}": "spread",
     "history=1h,storage.type=memory": "storage.type=disk",
+    "standbyAddress={west.example.com}": "standbyAddress",
+    "standbyAddress={redis://west:6379}": "standbyAddress",
+    f"standbyAddress={{{','.join(['west:6379'] * 17)}}}": "standbyAddress",
+    "pairService.enabled=true": "sourceRanges must list",
+    "pairService.enabled=true,pairService.sourceRanges={10.0.0.1}": "sourceRanges",
+    "pairService.enabled=true,pairService.type=NodePort,pairService.sourceRanges={10.0.0.0/8}": "type=LoadBalancer",
+    "pairService.enabled=true,pairService.type=ClusterIP,pairService.nodePort=30000": "type=NodePort",
     "zones.enabled=true,size=6": "Kubernetes 1.35",
 }
 OPENSHIFT = "--api-versions=security.openshift.io/v1"
@@ -114,6 +123,32 @@ def check_standby() -> None:
     assert {"name": "KVORUM_STANDBY_OF", "valueFrom": source} in pod["containers"][0]["env"]
 
 
+def check_standby_address() -> None:
+    for addresses, expected in (["west:6379", "[fd00::1]:7001"], "west:6379,[fd00::1]:7001"), ([], None), (None, None):
+        (container,) = pod_templates(render(MINIMAL | {"standbyAddress": addresses}))[0]["spec"]["containers"]
+        env = {entry["name"]: entry.get("value") for entry in container["env"]}
+        assert env.get("KVORUM_STANDBY_ADDRESS") == expected
+
+
+def check_pair_service() -> None:
+    """A value of None is left out, as after `helm upgrade --reuse-values` from a release that lacked it."""
+    for values in {}, {"pairService": None}, {"standbyOf": {"existingSecret": "east"}, "standbyAddress": ["west:1"]}:
+        services = [found["spec"] for (kind, _), found in render(MINIMAL | values).items() if kind == "Service"]
+        assert [service.get("type") for service in services] == [None, None]
+    port, ranges = {"name": "client", "port": 6379, "targetPort": "client"}, ["10.0.0.0/8", "fd00::/8"]
+    for values, expected in (
+        ({"type": None, "sourceRanges": ranges}, {"type": "LoadBalancer", "loadBalancerSourceRanges": ranges}),
+        ({"type": "NodePort", "nodePort": 30379}, {"type": "NodePort", "ports": [port | {"nodePort": 30379}]}),
+        ({"type": "ClusterIP"}, {"type": "ClusterIP"}),
+    ):
+        values |= {"enabled": True, "annotations": {"example.com/internal": "true"}}
+        objects = render(MINIMAL | {"sentinel": {"enabled": True}, "pairService": values})
+        service, labels = objects["Service", "kvorum-pair"], pod_templates(objects)[0]["metadata"]["labels"]
+        assert service["spec"] == {"selector": labels, "ports": [port]} | expected, service
+        assert service["metadata"]["annotations"] == values["annotations"]
+    ok("helm: only pairService opens a port to the outside, and only the client port")
+
+
 def check_spread() -> None:
     for prefixes, expected in ([":1:", "$(cache)"], ":1:,$$(cache)"), ([], None), (None, None):
         (container,) = pod_templates(render(MINIMAL | {"spread": prefixes}))[0]["spec"]["containers"]
@@ -163,4 +198,6 @@ def check(network: Network) -> None:
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")
     check_spread()
     check_standby()
-    ok("helm: a standby's source comes from a Secret")
+    check_standby_address()
+    ok("helm: a standby's source comes from a Secret, and the nodes get their cluster's address")
+    check_pair_service()

@@ -58,7 +58,7 @@ cpu: 500m
 tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. The certificate must be for servers and clients, and name the hosts NAME
-  # and *.NAME-nodes.NAMESPACE.svc, where NAME is the Service.
+  # and *.NAME-nodes.NAMESPACE.svc, where NAME is the Service. In a pair, it must name the hosts of standbyAddress too.
   existingSecret: ""
 
 # Certificate authorities for rediss:// sources, in place of the image's public ones. With tls.enabled, the nodes' link
@@ -72,6 +72,22 @@ sourceAuthorities:
 standbyOf:
   # A Secret whose key `url` holds the source's address and login.
   existingSecret: ""
+
+# Where the other cluster of a pair reaches this one, such as ["east.example.com:6379"]. After a promotion of this
+# cluster, the old source follows it there. Default: the pods' names, which resolve only in this Kubernetes.
+standbyAddress: []
+
+# The Service NAME-pair, which opens the client port, and no other, to the other cluster of a pair.
+pairService:
+  enabled: false
+  # LoadBalancer, NodePort, or ClusterIP for a mesh that exports Services.
+  type: LoadBalancer
+  # The networks that may connect, such as ["10.1.0.0/16"]. Required for a LoadBalancer, and refused otherwise.
+  sourceRanges: []
+  # The port on each machine. 0 lets Kubernetes choose.
+  nodePort: 0
+  # Such as those that ask your cloud for an internal load balancer, a fixed address or a DNS name.
+  annotations: {}
 
 zones:
   # Spreads the pods evenly over at least three zones, and tells each node its zone. More than three nodes need

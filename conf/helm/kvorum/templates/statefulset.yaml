@@ -92,6 +92,9 @@ spec:
             - name: KVORUM_STANDBY_OF
               valueFrom: {secretKeyRef: {name: {{ quote . }}, key: url}}
             {{- end }}
+            {{- with .Values.standbyAddress }}
+            - {name: KVORUM_STANDBY_ADDRESS, value: {{ join "," . | quote }}}
+            {{- end }}
             {{- with .Values.spill.max }}
             - {name: KVORUM_SPILL_MAX, value: {{ quote . }}}
             {{- end }}
