@@ -18,24 +18,27 @@ x-node: &node
     KVORUM_INITIAL_CLUSTER: kvorum-1:6379,kvorum-2:6379,kvorum-3:6379
     # Nodes forward commands to the leader. A redirection would name a container, which the host cannot resolve.
     KVORUM_CLUSTER_ENABLED: "no"
+    # For a pair with a cluster on another machine, which also needs PUBLISH_KVORUM_ON. Empty values count as unset.
+    KVORUM_STANDBY_OF: ${KVORUM_STANDBY_OF:-}
+    KVORUM_STANDBY_ADDRESS: ${KVORUM_STANDBY_ADDRESS:-}
 
 services:
   kvorum-1:
     <<: *node
     command: [server, --announce-host, kvorum-1]
-    ports: ["127.0.0.1:7001:6379", "127.0.0.1:8001:7379"]
+    ports: ["${PUBLISH_KVORUM_ON:-127.0.0.1}:7001:6379", "127.0.0.1:8001:7379"]
     volumes: ["kvorum-1:/data"]
 
   kvorum-2:
     <<: *node
     command: [server, --announce-host, kvorum-2]
-    ports: ["127.0.0.1:7002:6379", "127.0.0.1:8002:7379"]
+    ports: ["${PUBLISH_KVORUM_ON:-127.0.0.1}:7002:6379", "127.0.0.1:8002:7379"]
     volumes: ["kvorum-2:/data"]
 
   kvorum-3:
     <<: *node
     command: [server, --announce-host, kvorum-3]
-    ports: ["127.0.0.1:7003:6379", "127.0.0.1:8003:7379"]
+    ports: ["${PUBLISH_KVORUM_ON:-127.0.0.1}:7003:6379", "127.0.0.1:8003:7379"]
     volumes: ["kvorum-3:/data"]
 
   prometheus:

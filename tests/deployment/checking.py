@@ -42,8 +42,8 @@ def get(url):
         return response.read().decode()
 
 
-def client(host, port):
-    return redis.Redis(host, port, password=PASSWORD, decode_responses=True, socket_timeout=15)
+def client(host, port, password=PASSWORD):
+    return redis.Redis(host, port, password=password, decode_responses=True, socket_timeout=15)
 
 
 def status(node):

@@ -3,11 +3,12 @@
 import json
 import os
 from pathlib import Path
+from typing import Any
 
 import monitoring_checks
 import yaml
 from checking import CONF, PASSWORD, client, get, members, ok, run, wait
-from containers import Container, Image
+from containers import Container, Image, Network
 
 
 def start(network, name, service):
@@ -41,11 +42,19 @@ def provisioned_board(services):
     return json.loads(read(provider["options"]["path"]))
 
 
+def read_services(network: Network, settings: str) -> dict[str, Any]:
+    """`settings` takes the place of conf/.env and of the caller's variables."""
+    file = network.directory / "compose.env"
+    file.write_text(settings)
+    words = ["docker-compose", "--env-file", file, "-f", CONF / "compose.yaml", "config"]
+    return yaml.safe_load(run(*words, env={"PATH": os.environ["PATH"], "HOME": str(network.directory)}))["services"]
+
+
 def check(network):
-    environment = os.environ | {"KVORUM_REQUIREPASS": PASSWORD}
-    services = yaml.safe_load(run("docker-compose", "-f", CONF / "compose.yaml", "config", env=environment))["services"]
+    services = read_services(network, f"KVORUM_REQUIREPASS={PASSWORD}")
+    assert {port["host_ip"] for service in services.values() for port in service["ports"]} == {"127.0.0.1"}
     assert [int(service["mem_limit"]) for service in services.values() if "build" in service] == [1 << 30] * 3
-    ok("compose: docker-compose accepts the file, which limits each node's memory")
+    ok("compose: docker-compose accepts the file, which limits each node's memory and publishes only on loopback")
 
     start(network, "prometheus", services["prometheus"])
     nodes = [start(network, name, service) for name, service in services.items() if "build" in service]

@@ -5,6 +5,7 @@ rewriting. The calling process is the "host": it reaches the containers' address
 """
 
 import contextlib
+import copy
 import itertools
 import json
 import os
@@ -46,6 +47,13 @@ class Network:
         ip("link set lo up", "link add name switch type bridge", f"address add {SUBNET}.1/24 dev switch")
         # Without an address of its own, a bridge changes it as ports come and go.
         ip("link set switch address 02:00:00:00:00:01 up")
+
+    def region(self, name: str) -> "Network":
+        """Another installation on the same switch, with its own host names and volumes."""
+        region = copy.copy(self)
+        region.directory, region.addresses = self.directory / f"region-{name}", {"localhost": "127.0.0.1"}
+        region.directory.mkdir()
+        return region
 
     def attach(self, name):
         """Makes a network namespace with a new address, and points `name` at it."""
