@@ -90,8 +90,8 @@ class Cluster:
     def describe(self) -> None:
         """Prints what helps to understand a failure."""
         for command in (
-            "get pods,pvc,jobs -o wide",
-            "events --types Warning",
+            "get pods,pvc,jobs,services --all-namespaces -o wide",
+            "events --all-namespaces --types Warning",
             "exec kvorum-0 -- kvorum cluster status",
             "logs -l app.kubernetes.io/name --all-containers --prefix --tail 12 --ignore-errors",
         ):

@@ -22,6 +22,7 @@ import isolation
 import manual
 import memory
 import platforms
+import regions
 import restarts
 from installation import Cluster
 from programs import ROOT, run
@@ -38,6 +39,7 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     "assigned-user": platforms.check_assigned_user,
     "authorities": platforms.check_authorities,
     "ipv6": platforms.check_ipv6,
+    "regions": regions.check_pair,
 }
 SCENARIO_SECONDS_MAX = 1200
 

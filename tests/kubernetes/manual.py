@@ -14,20 +14,22 @@ EXAMPLE_BACKUP = "kvorum-20260131T030000Z.rdb"
 
 
 class Section:
-    """The shell blocks under a second-level heading."""
+    """The shell blocks under a second-level heading, or under one of its subheadings."""
 
-    def __init__(self, heading: str) -> None:
+    def __init__(self, heading: str, subheading: str = "") -> None:
         page = (ROOT / "docs/operate/deployment.md").read_text()
         text = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+        if subheading:
+            text = text.split(f"\n### {subheading}\n")[1].split("\n### ")[0]
         self.unused: list[str] = re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
     def paste(self, excerpt: str, placeholders: dict[str, str] | None = None) -> str:
-        """Runs the one block that contains `excerpt`, and returns its output."""
+        """Runs the one block that contains `excerpt`, and returns its output and its warnings."""
         (block,) = (block for block in self.unused if excerpt in block)
         self.unused.remove(block)
         for placeholder, value in (placeholders or {}).items():
             block = block.replace(placeholder, value)
-        return run("bash", "-ec", block)
+        return run("bash", "-ec", f"exec 2>&1\n{block}")
 
 
 def check_helm(cluster: Cluster) -> None:
