@@ -52,6 +52,8 @@ pub(crate) struct ApplyRoom {
     pub(super) copies: CopyWait,
     /// How many of its own entries have taken more than their bounds.
     excess_count: AtomicU64,
+    /// The excess that was put down to values which no longer share their memory.
+    unshared_bytes: AtomicU64,
     pub(super) node: OnceLock<Arc<CatchUp>>,
     pub(super) sweep: OnceLock<Arc<Sweep>>,
     pub(super) course: Course,
@@ -254,8 +256,11 @@ impl GroupState {
     /// An entry that this leader has admitted has kept `bytes` more than its bound. It began with an op of `command`.
     #[cold]
     pub(super) fn note_excess(&self, command: &str, bytes: u64) {
-        // Transfers answer for the copies that they cause, and what a COPY shares has counted as data all along.
-        if self.keyspace.has_old_versions() || bytes <= self.keyspace.shared_bytes_max() {
+        // Transfers answer for the copies that they cause. What a COPY shares has counted as data all along, but each
+        // shared byte can be allocated only once.
+        let unshare = |sum: u64| Some(sum + bytes).filter(|sum| *sum <= self.keyspace.shared_bytes_max());
+        if self.keyspace.has_old_versions() || self.room.unshared_bytes.fetch_update(Relaxed, Relaxed, unshare).is_ok()
+        {
             return;
         }
         self.metrics.bounds_exceeded.increment(1);
