@@ -289,6 +289,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(end_moved_subscriptions(shared.clone()));
     background.start(meeting::answer(shared.clone()));
     background.start(notify_clients(shared.clone()));
+    background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(kvorum_server::run_saves(shared.clone()));
     background.start(kvorum_transfer::keep_link(shared.clone()));
     background.start(replication.settings.clone().keep_cursors());

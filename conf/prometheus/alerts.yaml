@@ -111,8 +111,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} is over 30 s behind its source"
-          description: Run `kvorum cluster status` at this standby, which says what its link waits for.
+          summary: "{{ $labels.job }} reports a standby that is over 30 s behind, or gone"
+          description: Run `kvorum cluster status` at the standby. If it was removed, run `forget-standby` at its source.
 
       - alert: KvorumFrequentElections
         expr: max by (job, group) (increase(kvorum_leader_changes_total[10m])) > 10

@@ -9,11 +9,12 @@ use clap::Args;
 use kvorum_config::{HostPort, Secret};
 use kvorum_control::replication::Failure;
 use kvorum_control::standby::OrderError;
+use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::{Timestamp, utc};
 use kvorum_topology::{ClusterStatus, PairStatus, PromotionStep, RoleName};
 use kvorum_transfer::client::{Access, ClientError, Connection, is_confirmed, say};
 
-use crate::web::pair_text;
+use crate::web::{differing_settings, pair_text};
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(15);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,11 +35,14 @@ pub(super) struct PromoteFlags {
     /// Take writes without asking the other cluster, because it is lost. Its latest writes may be missing.
     #[arg(long)]
     force: bool,
+    /// With --force, promote even if slots are missing because their copy is unfinished. They are left without keys.
+    #[arg(long, requires = "force")]
+    accept_missing: bool,
     /// Cancel an unfinished promotion, so that the source takes writes again.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
-    /// How the old source will reach this cluster, in the form of --standby-of [default: this cluster's nodes, with the
-    /// login that it uses at its source].
+    /// How the old source will reach this cluster, in the form of --standby-of [default: this cluster's
+    /// --standby-address or its nodes, with the login that it uses at its source].
     #[arg(long, value_name = "URL", conflicts_with_all = ["force", "cancel"])]
     url: Option<Secret>,
 }
@@ -54,6 +58,13 @@ pub(super) struct FollowFlags {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
+}
+
+/// What a forced promotion gives up.
+struct Loss {
+    /// The source's writes since then. `None` for a sealed cluster, which gives up those of its standby.
+    since: Option<Timestamp>,
+    missing_slots: String,
 }
 
 /// One cluster of a pair.
@@ -84,19 +95,23 @@ impl<'a> Side<'a> {
         if url.is_some_and(|url| !url.contains("://")) {
             return Err(OrderError::Url.to_string());
         }
-        let (is_new, mut warning) = (before.role != RoleName::Primary, String::new());
+        let (is_new, mut loss) = (before.role != RoleName::Primary, None);
         if is_new && flags.force {
-            warning = loss_warning(&self.watch(&mut |pair| pair.is_settled)?);
+            loss = Some(Loss::of(&self.watch(&mut |pair| pair.is_settled)?));
+        } else if before.link.is_some() && before.promotion.is_none() {
+            self.try_way_back(url);
         }
+        differing_settings(&before).for_each(|setting| say(&format!("The setting {setting}.")));
         // The meta group is listed too.
         if self.before.groups.len() == 2 && before.link.as_ref().is_some_and(|link| link.source_groups > 1) {
             say("This cluster has one group, so the old source, which has several, cannot follow it.");
         }
         if is_new && !flags.yes {
+            let warning = loss.as_ref().map(Loss::warning).unwrap_or_default();
             confirm(&format!("{warning}Make this cluster take the writes, in place of the other?"))?;
         }
-        let words: Vec<&str> =
-            ["STANDBY", "PROMOTE"].into_iter().chain(flags.force.then_some("FORCE")).chain(url).collect();
+        let options = [flags.force.then_some("FORCE"), flags.accept_missing.then_some("ACCEPT-MISSING"), url];
+        let words: Vec<&str> = ["STANDBY", "PROMOTE"].into_iter().chain(options.into_iter().flatten()).collect();
         self.order(&words)?;
         let (era, mut seen_at) = (before.era + u64::from(is_new), Instant::now());
         let after = self.watch(&mut |pair| {
@@ -110,9 +125,10 @@ impl<'a> Side<'a> {
             return Err(format!("the promotion was cancelled; this cluster is {}", pair_text(&after)));
         }
         let advice = if flags.force {
-            &warning
+            // § These are the slots that the groups have really emptied. A copy may have begun or ended meanwhile.
+            loss.map(|loss| Loss { missing_slots: after.emptied_slots.clone(), ..loss }.warning()).unwrap_or_default()
         } else {
-            "`kvorum cluster status` at the old source shows whether it reaches this one.\n"
+            "`kvorum cluster status` at the old source shows whether it reaches this one.\n".to_owned()
         };
         Ok(format!("Promoted: this cluster takes writes, in era {}.\n{advice}", after.era))
     }
@@ -128,12 +144,30 @@ impl<'a> Side<'a> {
             return Err(format!("{}; --discard makes it one, and deletes its data", OrderError::NoStandby));
         }
         self.order(&words)?;
+        if flags.discard {
+            // Each group serves its old keys until it has logged its role.
+            self.watch(&mut |pair| pair.role == RoleName::Standby && pair.is_settled)?;
+        }
         Ok("This cluster follows that source; `kvorum cluster status` shows the link.\n".to_owned())
     }
 
     pub fn forget_standby(mut self) -> Result<String, String> {
         self.order(&["STANDBY", "FORGET"])?;
         Ok("This cluster keeps no log for a standby until one connects.\n".to_owned())
+    }
+
+    /// Warns if the source could not follow this cluster. Any other refusal is left to the promotion itself.
+    fn try_way_back(&self, url: Option<&str>) {
+        let words: Vec<&str> = ["STANDBY", "CHECK"].into_iter().chain(url).collect();
+        let refusal = OrderError::WayBack(String::new()).to_string();
+        if let Err(ClientError::Refused { message, .. }) = self.connect().and_then(|(mut open, _)| open.request(&words))
+            && let Some(reason) = message.strip_prefix(&format!("ERR {}", refusal.trim_end_matches(')')))
+        {
+            say(&format!(
+                "The old source cannot reach this cluster ({reason}, so it will not follow it.\nGive --url now, or run \
+                 `kvorum cluster follow URL` at the old source afterwards."
+            ));
+        }
     }
 
     /// § Two regions may use the same host names, so a member's address can lead to the other cluster.
@@ -199,7 +233,7 @@ fn retry_time_max(refusal: &str) -> Duration {
     let is_away = ["LOADING", "CLUSTERDOWN", "TRYAGAIN"].into_iter().any(|code| refusal.starts_with(code));
     if is_away || is(&Unsettled) || is(&Unknown(Failure(String::new()))) {
         ELECTION_WAIT_MAX
-    } else if [Behind(String::new()), Copying, NoWayBack, Sealed].iter().any(is) {
+    } else if [Behind(String::new()), Copying(String::new()), NoWayBack, Sealed].iter().any(is) {
         CATCH_UP_WAIT_MAX
     } else {
         Duration::ZERO
@@ -210,18 +244,33 @@ fn confirm(question: &str) -> Result<(), String> {
     if is_confirmed(question) { Ok(()) } else { Err("nothing was changed; confirm, or give --yes".to_owned()) }
 }
 
-fn loss_warning(pair: &PairStatus) -> String {
-    let writes = match &pair.link {
-        Some(link) => {
-            let since = Timestamp::wall_now().0.saturating_sub_unsigned(link.lag_ms.saturating_add(STATUS_AGE_MS));
-            format!("The source's writes of the last {} ms, since {},", link.lag_ms, utc(Timestamp(since)))
-        }
-        None => "Writes that the standby has taken since this cluster was sealed".to_owned(),
-    };
-    format!(
-        "{writes} may be missing here.\nNothing fences the old cluster: keep clients away from it, until \
-         `kvorum cluster follow --discard` has made it a standby.\n"
-    )
+impl Loss {
+    fn of(pair: &PairStatus) -> Self {
+        let ago =
+            |ms: u64| Timestamp(Timestamp::wall_now().0.saturating_sub_unsigned(ms.saturating_add(STATUS_AGE_MS)));
+        let missing_slots = pair.link.as_ref().map(|link| link.missing_slots.clone()).unwrap_or_default();
+        Self { since: pair.link.as_ref().map(|link| ago(link.lag_ms)), missing_slots }
+    }
+
+    /// § It never names less than the real loss, however long the operator has taken to confirm.
+    fn warning(&self) -> String {
+        let (slots, others) =
+            (&self.missing_slots, if self.missing_slots.is_empty() { "The" } else { "In other slots, the" });
+        let keys =
+            if slots.is_empty() { String::new() } else { format!("ALL KEYS of slots {slots} are missing here.\n") };
+        let writes = match self.since {
+            _ if *slots == SlotSet::ALL.to_string() => String::new(),
+            Some(since) => {
+                let ms = Timestamp::wall_now().0.saturating_sub(since.0);
+                format!("{others} source's writes of the last {ms} ms, since {}, may be missing here.\n", utc(since))
+            }
+            None => "Writes that the standby has taken since this cluster was sealed may be missing here.\n".to_owned(),
+        };
+        format!(
+            "{keys}{writes}Nothing fences the old cluster: keep clients away from it, until `kvorum cluster follow \
+             --discard` has made it a standby.\n"
+        )
+    }
 }
 
 #[cfg(test)]
@@ -233,6 +282,7 @@ mod tests {
         for (error, expected) in [
             (OrderError::Unknown(Failure("no leader".to_owned())), ELECTION_WAIT_MAX),
             (OrderError::Behind("it is 6000 ms behind".to_owned()), CATCH_UP_WAIT_MAX),
+            (OrderError::Copying("slots 0-9 are missing".to_owned()), CATCH_UP_WAIT_MAX),
             (OrderError::NoStandby, Duration::ZERO),
         ] {
             assert_eq!(retry_time_max(&error.to_string()), expected, "{error}");

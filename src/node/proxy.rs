@@ -67,6 +67,7 @@ pub(super) async fn serve(
     background.start(replication.settings.clone().follow_config());
     background.start(relay_messages(shared.clone()));
     background.start(answer_peers(shared.clone()));
+    background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
     replication.proxy.wait_for_servers().await;
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;

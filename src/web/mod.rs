@@ -37,6 +37,6 @@ pub use http_pages::{Health, HttpPages, serve_http};
 pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_health};
 #[cfg(test)]
 pub use status_table::example;
-pub(crate) use status_table::pair_text;
 pub use status_table::{PAUSED, group_count_text, held, hindrance, table, troubles};
+pub(crate) use status_table::{differing_settings, pair_text};
 pub(crate) use verdict::Verdict;

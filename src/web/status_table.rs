@@ -9,7 +9,7 @@ use kvorum_config::{Storage, TimeSpan};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, PairStatus,
-    PromotionStep, ReplicaStatus, RoleName, SpreadStatus,
+    PromotionStep, ReplicaStatus, RoleName, SettingDifference, SpreadStatus,
 };
 
 use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
@@ -25,6 +25,7 @@ pub fn table(status: &ClusterStatus) -> String {
     line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict.headline()));
     verdict.advice().for_each(|advice| line(format_args!("{advice}")));
     status.pair.iter().for_each(|pair| line(format_args!("{}", pair_text(pair))));
+    status.pair.iter().flat_map(differing_settings).for_each(|setting| line(format_args!("  {setting}")));
     status.following.iter().for_each(|following| line(format_args!("{following}")));
     status.streams.iter().filter(|_| status.streams.len() > 1).for_each(|stream| line(format_args!("  {stream}")));
     line(format_args!(""));
@@ -81,7 +82,10 @@ pub(crate) fn pair_text(pair: &PairStatus) -> String {
             format!("a standby of {} in era {era}: {}, lag {} ms", link.source, link.state.name(), link.lag_ms)
         }
         None if pair.role == RoleName::Sealed => format!("sealed in era {era}, for the promotion of its standby"),
-        None if pair.has_standby => format!("a primary in era {era}, with a standby"),
+        None if pair.has_standby => {
+            let lag = pair.standby_lag_ms.map(|ms| format!(": lag at most {ms} ms")).unwrap_or_default();
+            format!("a primary in era {era}, with a standby{lag}")
+        }
         None => format!("a primary in era {era}"),
     };
     let step = pair.promotion.map(|step| match step {
@@ -91,7 +95,17 @@ pub(crate) fn pair_text(pair: &PairStatus) -> String {
     });
     let unsettled = (!pair.is_settled).then_some("not every group has confirmed that role");
     let trouble = link.and_then(|link| link.trouble.as_deref()).or(pair.trouble.as_deref()).or(unsettled);
-    [Some(role.as_str()), step, trouble].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let missing = link
+        .filter(|link| !link.missing_slots.is_empty())
+        .map(|link| format!("slots {} are missing", link.missing_slots));
+    [Some(role.as_str()), missing.as_deref(), step, trouble].into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+/// One clause for each setting that a promotion would change for the clients.
+pub(crate) fn differing_settings(pair: &PairStatus) -> impl Iterator<Item = String> {
+    let clause =
+        |own: &SettingDifference| format!("{} is {:?} here, and {:?} at the source", own.name, own.here, own.at_source);
+    pair.differing_settings.iter().map(clause)
 }
 
 fn spread_text(spread: &SpreadStatus) -> String {

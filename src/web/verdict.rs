@@ -246,6 +246,13 @@ fn group_warnings(status: &ClusterStatus) -> Vec<Trouble> {
 }
 
 fn pair_warning(pair: &PairStatus) -> Option<Trouble> {
+    if let Some(lag_ms) = pair.standby_lag_ms.filter(|lag_ms| *lag_ms > STANDBY_LAG_MS_MAX) {
+        return Some(Trouble {
+            label: "standby LAGGING OR GONE".to_owned(),
+            text: format!("the standby may lack the writes of the last {} s", lag_ms / 1000),
+            advice: Some("Run `kvorum cluster status` there. If it was removed, run `kvorum cluster forget-standby`."),
+        });
+    }
     let of_link = pair.link.as_ref().and_then(|link| match link.state {
         LinkState::Stopped => Some(("standby's LINK STOPPED", "the link to the source has stopped")),
         LinkState::Connecting => Some(("standby's LINK DOWN", "the link to the source is down")),
@@ -279,12 +286,28 @@ mod tests {
             state,
             lag_ms,
             is_whole: true,
+            missing_slots: String::new(),
             copied_slots: 0,
             source_groups: 0,
             trouble: None,
         });
         let role = RoleName::Standby;
-        PairStatus { role, era: 0, has_standby: false, is_settled: true, link, promotion: None, trouble: None }
+        PairStatus {
+            role,
+            era: 0,
+            has_standby: false,
+            is_settled: true,
+            link,
+            promotion: None,
+            trouble: None,
+            standby_lag_ms: None,
+            emptied_slots: String::new(),
+            differing_settings: Vec::new(),
+        }
+    }
+
+    fn source(lag_ms: u64) -> PairStatus {
+        PairStatus { role: RoleName::Primary, link: None, standby_lag_ms: Some(lag_ms), ..standby(LinkState::Sync, 0) }
     }
 
     fn check(change: fn(&mut ClusterStatus), severity: Option<Severity>, headline: &str) {
@@ -314,6 +337,8 @@ mod tests {
         check(|status| status.pair = Some(standby(LinkState::Connected, 100)), None, "all well");
         warning(|status| status.pair = Some(standby(LinkState::Connected, 30_001)), "standby LAGGING");
         warning(|status| status.pair = Some(standby(LinkState::Connecting, 0)), "standby's LINK DOWN");
+        check(|status| status.pair = Some(source(30_000)), None, "all well");
+        warning(|status| status.pair = Some(source(30_001)), "standby LAGGING OR GONE");
         critical(
             |status| {
                 status.pair = Some(PairStatus { role: RoleName::Sealed, link: None, ..standby(LinkState::Sync, 0) })

@@ -1,17 +1,35 @@
 //! Founds a standby, waits for its link, and compares it with its source.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Instant;
 
 use serde_json::Value;
 
 use super::host::VIOLATION;
 use super::membership::status;
+use super::requests::{connect, exchange};
 use super::transfer::{Digests, digests_of};
-use super::{Cluster, LIMIT, LONG_WAIT, Node, eventually_with_backoff};
+use super::{Cluster, LIMIT, LONG_WAIT, Node, Reply, encode, eventually_with_backoff};
 
 /// The `copied_slots` of a standby that has had only its first copy.
 pub const ONE_COPY: u64 = 1024;
+
+/// The size of the values of [`write_mib`].
+pub const VALUE_BYTES: usize = 16 << 10;
+/// A source that keeps hardly any log, so that an outage of a few MiB makes its standby copy again.
+pub const FORGETFUL: &[&str] = &["--storage", "memory", "--log-bytes-max", "1mb", "--standby-log-bytes", "1kb"];
+
+/// Each number stands for one MiB of keys. No write may be refused.
+pub fn write_mib(node: &Node, numbers: Range<u64>) {
+    let (mut connection, value) = (connect(node), "v".repeat(VALUE_BYTES));
+    for number in numbers {
+        let set = |index: usize| encode(&["SET", format!("{number}:{index}").as_str(), value.as_str()]);
+        let requests: Vec<Vec<u8>> = (0..(1 << 20) / VALUE_BYTES).map(set).collect();
+        let expected = vec![Reply::Simple("OK".to_owned()); requests.len()];
+        assert_eq!(exchange(&mut connection, &requests), expected, "{}", node.log_tail());
+    }
+}
 
 pub fn url_of(addresses: impl IntoIterator<Item = SocketAddr>) -> String {
     format!("redis://{}", addresses.into_iter().map(|address| address.to_string()).collect::<Vec<_>>().join(","))

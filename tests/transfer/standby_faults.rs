@@ -1,6 +1,5 @@
 //! A standby resumes from the source's log while that reaches back far enough, and never costs the source a write.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use crate::harness::cgroup::{check_within_limit, start_limited};
@@ -9,13 +8,14 @@ use crate::harness::launch::restart;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::queries::call;
 use crate::harness::relay::Relay;
-use crate::harness::requests::{connect, exchange, read};
+use crate::harness::requests::read;
 use crate::harness::snapshots::take_snapshot;
 use crate::harness::spilling::figure;
-use crate::harness::standby::{ONE_COPY, catch_up, check_equal, start_standby, url_of, wait_for_trouble};
-use crate::harness::{Cluster, LIMIT, LONG_WAIT, Node, Reply, encode, eventually, eventually_with_backoff};
+use crate::harness::standby::{
+    ONE_COPY, VALUE_BYTES, catch_up, check_equal, start_standby, url_of, wait_for_trouble, write_mib,
+};
+use crate::harness::{Cluster, LIMIT, LONG_WAIT, Node, eventually, eventually_with_backoff};
 
-const VALUE_BYTES: usize = 16 << 10;
 const LIMIT_MIB: u64 = 128;
 
 #[test]
@@ -94,35 +94,6 @@ fn a_full_cache_and_its_standby_stay_within_one_limit_and_a_stopped_standby_cost
     check_caches(source, standby);
 }
 
-#[test]
-#[ignore = "long"]
-fn a_new_copy_takes_the_room_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
-    let source = Cluster::start(1, &["--groups", "2"]);
-    let (node, value) = (&source.nodes[0], "v".repeat(5 << 20));
-    let key_in =
-        |group: &str| (0..99).map(|key| key.to_string()).find(|key| place(&source, 0, key).unwrap().1 == group);
-    let [first, second] = ["1", "2"].map(|group| key_in(group).unwrap());
-    assert_eq!(call(node, &["SET", &second, &value]), "OK");
-    let relay = Relay::start(node, Duration::ZERO);
-    let standby = start_standby(1, &url_of([relay.address]), &["--maxmemory", "6mb"]);
-    let copy_after = |writes: &[&[&str]]| {
-        assert_eq!(call(&standby.nodes[0], &["STANDBY", "FOLLOW", &url_of([relay.address])]), "OK");
-        relay.cut();
-        wait_for_trouble(&standby.nodes[0], "cannot reach");
-        writes.iter().for_each(|words| drop(call(node, words)));
-        assert_eq!(call(&standby.nodes[0], &["STANDBY", "FOLLOW", &url_of([node.address()]), "DISCARD"]), "OK");
-    };
-    copy_after(&[&["DEL", &second], &["SET", &first, &value]]);
-    check_equal(&source, &standby);
-
-    relay.lead_to(node);
-    copy_after(&[&["SET", &second, &value]]);
-    wait_for_trouble(&standby.nodes[0], "exceeds maxmemory");
-    assert_eq!(call(&standby.nodes[0], &["KEYS", "*"]), first);
-    assert_eq!(call(&standby.nodes[0], &["CONFIG", "SET", "maxmemory", "0"]), "OK");
-    check_equal(&source, &standby);
-}
-
 /// A write that is lost, repeated or out of order shows in the values.
 fn append(source: &Cluster, text: &str) {
     let mut client = source.client();
@@ -156,17 +127,6 @@ fn miss_writes(source: &Cluster, standby: &Cluster, relay: &Relay) -> u64 {
     append(source, "missed");
     relay.lead_to(node);
     check_equal(source, standby)
-}
-
-/// Each number stands for one MiB of keys. No write may be refused.
-fn write_mib(node: &Node, numbers: Range<u64>) {
-    let (mut connection, value) = (connect(node), "v".repeat(VALUE_BYTES));
-    for number in numbers {
-        let set = |index: usize| encode(&["SET", format!("{number}:{index}").as_str(), value.as_str()]);
-        let requests: Vec<Vec<u8>> = (0..(1 << 20) / VALUE_BYTES).map(set).collect();
-        let expected = vec![Reply::Simple("OK".to_owned()); requests.len()];
-        assert_eq!(exchange(&mut connection, &requests), expected, "{}", node.log_tail());
-    }
 }
 
 /// Both have one group. The source may go on evicting for a moment after its last write.

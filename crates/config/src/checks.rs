@@ -146,6 +146,8 @@ impl Config {
             return Err("standby-of: give redis[s]://[[USER]:PASSWORD@]HOST:PORT, with at most 16 hosts".to_owned());
         } else if !self.standby_of.0.is_empty() && self.replica_of().is_some() {
             return Err("standby-of and replicaof exclude each other".to_owned());
+        } else if !self.standby_address.is_empty() && self.standby_addresses().is_none() {
+            return Err("standby-address: give HOST:PORT[,HOST:PORT...], with at most 16 hosts".to_owned());
         }
         if self.spill_max.0 != 0 && !(128 * MB..=16384 * GB).contains(&self.spill_max.0) {
             return Err(format!(

@@ -140,6 +140,10 @@ pub struct Config {
     /// The master name that Sentinel clients ask for. Use the same name on every node.
     #[arg(long, default_value = "mymaster", value_name = "NAME", help_heading = "Sentinel")]
     pub sentinel_name: String,
+    /// Name a master even while the cluster is a standby and refuses writes, for clients that only read.
+    #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "Sentinel")]
+    pub sentinel_standby_as_master: bool,
     /// Password of the Sentinel port, where --requirepass and ACL users do not apply.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Sentinel")]
     pub sentinel_password: Secret,
@@ -242,6 +246,10 @@ pub struct Config {
     /// every founding node. Prefer KVORUM_STANDBY_OF or the config file, because flags are visible in process lists.
     #[arg(long, default_value = "", value_name = "URL", hide_default_value = true, help_heading = "Storage")]
     pub standby_of: Secret,
+    /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old source
+    /// follows these addresses [default: the nodes' announced addresses].
+    #[arg(long, default_value = "", value_name = "ADDRESSES", hide_default_value = true, help_heading = "Storage")]
+    pub standby_address: String,
     /// Log that each replica keeps while the cluster has a standby, as far as disk and memory allow. A standby that
     /// falls further behind is copied again.
     #[arg(long, default_value = "512mb", value_name = "SIZE", help_heading = "Storage")]

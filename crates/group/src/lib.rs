@@ -40,13 +40,13 @@ pub use proposal::{
 pub use replica::TROUBLE_BYTES_MAX;
 pub(crate) use replica::meta;
 pub use replica::{
-    BackupImage, Confirmation, Extract, ExtractedEntry, Founding, Group, Heir, IndexFailure, IndexFigures, Late,
-    Leaderships, MetaGroup, MetaReplica, MetaState, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, Replica,
-    ReplicaSeed, SlotImage, Staleness, SupplyError, Timers, TransferError, Waiting, Watch, answer_read_index,
-    leader_transfer, retention,
+    BackupImage, BatchSizer, BatchWant, Confirmation, Extract, ExtractedEntry, Founding, Group, Heir, IndexFailure,
+    IndexFigures, Late, Leaderships, MetaGroup, MetaReplica, MetaState, NoLeader, OUTCOME_WAIT_MAX, ProposeError,
+    Reads, Replica, ReplicaSeed, SlotImage, Staleness, SupplyError, Timers, TransferError, Waiting, Watch,
+    answer_read_index, leader_transfer, retention,
 };
 pub use state_machine::{
-    Attempt, BatchPlace, BatchResult, CopyHead, Cursor, FollowOp, GroupState, Held, LogPlace, Mode, MoveOp,
+    Anchor, Attempt, BatchPlace, BatchResult, CopyHead, Cursor, FollowOp, GroupState, Held, LogPlace, Mode, MoveOp,
     Observation, Observer, ObserverCell, Outcome, PairChange, PairDuties, PairState, ResumePoint, StandbyOps,
     StreamStep, Sweep, SweepSettings, Track, checksum_of, flushed_slots, plan_flush_of, replay_failure,
 };

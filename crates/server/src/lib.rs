@@ -32,9 +32,10 @@
 //! | `remote/accept` | node | peers' channels | starts and ends remote sessions |
 //! | `remote/session` | client of another node | its channel | answers calls |
 //! | `sentinel/listener` | Sentinel port | sockets | starts Sentinel connections |
-//! | `sentinel/monitor` | server with that port | leader gossip, 100 ms | chooses the node to name |
+//! | `sentinel/monitor` | node with that port | leader gossip, 100 ms | chooses the node to name |
 //! | `sentinel/connection` | Sentinel client | its socket, the monitor | tells addresses, sends events |
 //! | `client/notifications` | node | topologies | pushes slot moves to clients |
+//! | `client/demotion` | node | topologies | closes the clients of a cluster that becomes a standby |
 //! | `pubsub/relay` | node | peers' messages, subscriptions, 100 ms | delivers messages, keeps the feeds |
 //! | `pubsub/shards` | node | routes, a timer | unsubscribes from slots that have left |
 //! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
@@ -65,7 +66,7 @@ mod state;
 mod stats;
 
 pub use backup::run_saves;
-pub use client::notify_clients;
+pub use client::{close_clients_on_demotion, notify_clients};
 pub use commands::{
     REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit,
     reset_libraries, traffic_everywhere,

@@ -131,6 +131,9 @@ impl Topology {
         if uses_level_5 {
             bytes = bytes.and_then(|bytes| postcard::to_extend(&(&*self.followed, &*self.pairing), bytes));
         }
+        if !self.source_settings.is_empty() {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.source_settings, bytes));
+        }
         bytes.expect("numbers and texts encode")
     }
 
@@ -146,7 +149,11 @@ impl Topology {
                 (*Arc::make_mut(&mut self.indexes), rest) = postcard::take_from_bytes(rest)?;
             }
             if !rest.is_empty() {
-                (*Arc::make_mut(&mut self.followed), *Arc::make_mut(&mut self.pairing)) = postcard::from_bytes(rest)?;
+                ((*Arc::make_mut(&mut self.followed), *Arc::make_mut(&mut self.pairing)), rest) =
+                    postcard::take_from_bytes(rest)?;
+            }
+            if !rest.is_empty() {
+                self.source_settings = Arc::new(postcard::from_bytes(rest)?);
             }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);

@@ -1,12 +1,14 @@
-//! What a standby copies from its source's meta group: function libraries, search indexes and ACL users.
+//! What a standby copies from its source's meta group: function libraries, search indexes and ACL users. It only
+//! notes the source's settings, so that it can tell how they differ when the source is lost.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::config::{CONFIG_BYTES_MAX, ConfigValues};
 use super::indexes::StoredIndexes;
 use super::libraries::Libraries;
-use super::meta::MetaOutcome;
+use super::meta::{MetaError, MetaOutcome};
 use super::topology::Topology;
 use super::users::StoredUsers;
 
@@ -29,6 +31,28 @@ impl Topology {
     pub fn definitions(&self) -> Definitions {
         let (libraries, indexes, users) = ((*self.libraries).clone(), (*self.indexes).clone(), (*self.users).clone());
         Definitions { version: self.definitions_version(), libraries, indexes, users }
+    }
+
+    /// Empty unless the cluster is a standby, and has heard them from a source of release 0.6 or later.
+    #[doc(hidden)]
+    pub fn source_settings(&self) -> &ConfigValues {
+        &self.source_settings
+    }
+
+    pub(super) fn note_source_settings(
+        &mut self,
+        generation: u64,
+        values: &ConfigValues,
+    ) -> Result<MetaOutcome, MetaError> {
+        if values.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > CONFIG_BYTES_MAX {
+            return Err(MetaError::ConfigSize);
+        }
+        let is_current = generation == self.pairing.generation && self.pairing.source().is_some();
+        if !is_current || *values == *self.source_settings {
+            return Ok(MetaOutcome::Unchanged);
+        }
+        self.source_settings = Arc::new(values.clone());
+        Ok(MetaOutcome::Changed)
     }
 
     /// § A late copy changes nothing, least of all after a promotion.

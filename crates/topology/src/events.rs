@@ -91,7 +91,8 @@ impl Topology {
             // Proxies come and go with their applications, and would crowd out all other events.
             MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
             // Hourly backups would also crowd out other events.
-            MetaOp::RecordBackup { .. } | MetaOp::Follow(_) | MetaOp::CopyDefinitions { .. } => return None,
+            MetaOp::RecordBackup { .. } | MetaOp::Follow(_) => return None,
+            MetaOp::CopyDefinitions { .. } | MetaOp::NoteSourceSettings { .. } => return None,
             MetaOp::Pair(_) => (self.role_changed(before)?, ""),
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),

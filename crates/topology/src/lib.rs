@@ -83,8 +83,10 @@ pub use move_jobs::{DISSOLVED, SLOTS_NAMED};
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
 pub use orders::Order;
-pub use pair_status::{PairStatus, PromotionStep, RoleName, StandbyStatus};
-pub use pairing::{Counterpart, Errand, Lineage, Login, Pairing, Promotion, Role, STANDBY_LEVEL, Task};
+pub use pair_status::{PairStatus, PromotionStep, RoleName, SettingDifference, StandbyStatus};
+pub use pairing::{
+    Counterpart, Errand, Lineage, Login, Pairing, Promotion, Role, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL, Task,
+};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
 pub use route::{Route, RouteTable};

@@ -243,6 +243,11 @@ pub enum MetaOp {
         generation: u64,
         definitions: Box<super::Definitions>,
     },
+    /// A standby notes its source's cluster-wide settings, without taking them. Valid only for this generation too.
+    NoteSourceSettings {
+        generation: u64,
+        values: super::ConfigValues,
+    },
 }
 
 /// What an applied entry did.
@@ -394,6 +399,7 @@ impl MetaOp {
             Self::KeepOneGroup { .. } => RULES_ACROSS_SLOTS_LEVEL,
             Self::Follow(_) => STREAMS_LEVEL,
             Self::Pair(_) | Self::CopyDefinitions { .. } => super::STANDBY_LEVEL,
+            Self::NoteSourceSettings { .. } => super::STANDBY_ADDITIONS_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
             Self::Order { .. } => ORDER_LEVEL,

@@ -48,6 +48,7 @@ impl Topology {
             MetaOp::Follow(next) => self.follow(next)?,
             MetaOp::Pair(next) => self.pair(next)?,
             MetaOp::CopyDefinitions { generation, definitions } => self.copy_definitions(*generation, definitions),
+            MetaOp::NoteSourceSettings { generation, values } => self.note_source_settings(*generation, values)?,
             MetaOp::Found(plan) if plan.topology().cluster_id == self.cluster_id => MetaOutcome::Unchanged,
             MetaOp::Found(_) => return Err(MetaError::AlreadyFounded(self.cluster_id)),
             MetaOp::Join { node, info, settings } => self.join(*node, info, *settings)?,

@@ -17,6 +17,22 @@ pub struct PairStatus {
     pub promotion: Option<PromotionStep>,
     /// Why a promotion waits or was cancelled, or why definitions are not copied.
     pub trouble: Option<String>,
+    /// On a source: the standby may lack the writes of this long. It keeps rising while no standby reports.
+    #[serde(default)]
+    pub standby_lag_ms: Option<u64>,
+    /// The slots that the last promotion left without keys, because they were missing. In ranges such as `0-3,7`.
+    #[serde(default)]
+    pub emptied_slots: String,
+    /// On a standby: the cluster-wide settings that its source had otherwise, when it last answered.
+    #[serde(default)]
+    pub differing_settings: Vec<SettingDifference>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingDifference {
+    pub name: String,
+    pub here: String,
+    pub at_source: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +65,9 @@ pub struct StandbyStatus {
     pub lag_ms: u64,
     /// Every slot has a whole copy, however old.
     pub is_whole: bool,
+    /// The slots that have no whole copy, in ranges such as `0-3,7`.
+    #[serde(default)]
+    pub missing_slots: String,
     /// How many slots have been copied since the cluster became a standby. The first copy has 1024.
     pub copied_slots: u64,
     /// 0 while the link does not know them.

@@ -21,6 +21,9 @@ use super::meta::{MetaError, MetaOutcome};
 use super::topology::{Address, Topology};
 
 pub const STANDBY_LEVEL: u16 = 5;
+/// From this level on, a standby logs anchors, parts of entries and its source's settings, and a source answers for
+/// its sizes and its way back.
+pub const STANDBY_ADDITIONS_LEVEL: u16 = 6;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pairing {
@@ -218,6 +221,9 @@ impl Topology {
             return Err(MetaError::FollowOutdated);
         } else if next.role != Role::Primary && self.follows_streams() {
             return Err(MetaError::Following);
+        }
+        if next.generation != self.pairing.generation {
+            self.source_settings = Arc::default();
         }
         self.pairing = Arc::new(next.clone());
         Ok(MetaOutcome::Changed)

@@ -284,6 +284,7 @@ fn lay_out(
         last_backup: None,
         followed: Default::default(),
         pairing: Default::default(),
+        source_settings: Default::default(),
         zones: Zones::default(),
         indexes: std::sync::Arc::default(),
     };

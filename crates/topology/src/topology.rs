@@ -154,6 +154,9 @@ pub struct Topology {
     /// Encoded together with `followed`.
     #[serde(skip)]
     pub(super) pairing: Arc<super::Pairing>,
+    /// Encoded after `pairing`, once it is in use.
+    #[serde(skip)]
+    pub(super) source_settings: Arc<super::ConfigValues>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

@@ -11,6 +11,7 @@ use kvorum_config::HostPort;
 use kvorum_control::files::PartialFile;
 use kvorum_keyspace::rdb::file::Version;
 use kvorum_raft::sync_directory;
+use kvorum_runtime::clock::{Timestamp, utc};
 
 use super::destination::{Destination, is_stream};
 use super::download::{FileSummary, SILENCE_MAX, receive_file, request_file};
@@ -83,9 +84,10 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
         }
         return Ok(text);
     }
-    let downloaded = download(flags, access, &mut destination).map_err(failed)?;
+    let (downloaded, complete_at) = download(flags, access, &mut destination).map_err(failed)?;
     let final_name = if remote.is_some() { path.clone() } else { destination.name() };
     let mut text = report(flags, &downloaded, &final_name);
+    text.extend(complete_at.map(standby_report));
     destination.complete().map_err(failed)?;
     if is_stream(&path) {
         // § The reader of a pipe can still fail, so only the caller knows whether the backup was stored.
@@ -96,7 +98,7 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
     if let Some(remote) = &remote {
         text += &upload_pending(remote, file, &name)?;
     }
-    if let Err(error) = record_backup(&flags.node, access) {
+    if let Err(error) = record_backup_of(complete_at, &flags.node, access) {
         eprintln!("warning: the backup is good, but the cluster has not recorded its time: {error}");
     }
     if let Some(series) = series {
@@ -115,9 +117,25 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
 
 /// Tells the cluster that a backup has just been verified and stored.
 pub fn record_backup(node: &HostPort, access: &Access) -> Result<(), ClientError> {
+    record_backup_of(None, node, access)
+}
+
+/// `complete_at` is given for the backup of a standby, which may have caught up since.
+fn record_backup_of(complete_at: Option<Timestamp>, node: &HostPort, access: &Access) -> Result<(), ClientError> {
     let mut connection = Connection::open(node, access, RECORD_WAIT_MAX)?;
     connection.require_kvorum()?;
-    connection.request(&["REPLCONF", "rdb-stored", "1"]).map(drop)
+    let age_ms = complete_at.map(|at| age_ms(at).to_string());
+    let age = age_ms.iter().flat_map(|ms| ["rdb-age", ms.as_str()]);
+    connection.request(&["REPLCONF", "rdb-stored", "1"].into_iter().chain(age).collect::<Vec<_>>()).map(drop)
+}
+
+fn age_ms(at: Timestamp) -> i64 {
+    Timestamp::wall_now().0.saturating_sub(at.0).max(0)
+}
+
+fn standby_report(complete_at: Timestamp) -> String {
+    let (seconds, time) = (age_ms(complete_at) / 1000, utc(complete_at));
+    format!("This cluster is a standby, and the data is {seconds} s old: it has the source's writes up to {time}.\n")
 }
 
 /// Uploads the directory's pending backup, and then adds it to the series as `name`. Returns the line to print.
@@ -133,15 +151,27 @@ fn upload_pending(remote: &Remote, directory: &Path, name: &str) -> Result<Strin
     Ok(format!("Uploaded it to {uploaded}.\n"))
 }
 
-fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination) -> Result<FileSummary, TransferError> {
+/// For a standby, also returns the time up to which the file has all of the source's writes.
+fn download(
+    flags: &BackupFlags,
+    access: &Access,
+    destination: &mut Destination,
+) -> Result<(FileSummary, Option<Timestamp>), TransferError> {
     let mut connection = Connection::open(&flags.node, access, SILENCE_MAX)?;
     connection.require_kvorum()?;
     if flags.with_settings {
         connection.request(&["REPLCONF", "rdb-settings", "1"])?;
     }
+    let asked_at = Timestamp::wall_now();
+    let lag_ms = match connection.request(&["REPLCONF", "rdb-lag", "1"]) {
+        // A node before release 0.6 does not know the option.
+        Err(ClientError::Refused { .. }) => None,
+        reply => reply?.parse::<u64>().ok(),
+    };
     request_file(&mut connection)?;
     let name = destination.name();
-    receive_file(connection, destination, &name)
+    let summary = receive_file(connection, destination, &name)?;
+    Ok((summary, lag_ms.map(|ms| Timestamp(asked_at.0.saturating_sub_unsigned(ms)))))
 }
 
 fn report(flags: &BackupFlags, summary: &FileSummary, name: &Path) -> String {

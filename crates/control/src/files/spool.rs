@@ -79,6 +79,22 @@ impl Spool {
         (figures.committed_bytes, figures.committed_offset) = (bytes, offset.unwrap_or(0));
     }
 
+    /// Reads bytes that one call has written, and leaves them in the queue.
+    pub(crate) fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let queue = self.queue.lock();
+        let (start, file) = queue.files.iter().rfind(|(start, _)| *start <= position).ok_or(io::ErrorKind::NotFound)?;
+        file.read_exact_at(buffer, position - start)
+    }
+
+    /// Takes all bytes before `position` off the queue.
+    pub(crate) fn release(&self, position: u64) {
+        let Queue { files, figures, .. } = &mut *self.queue.lock();
+        figures.read_bytes = position;
+        while files.get(1).is_some_and(|(start, _)| *start <= position) {
+            files.pop_front();
+        }
+    }
+
     /// Either side may close it. The reader still gets what has been written.
     #[doc(hidden)]
     pub fn close(&self) {

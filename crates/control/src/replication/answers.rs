@@ -84,7 +84,8 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::Stream => encode(&replication.settings.answer_stream(body).await),
         Ask::StreamReport => encode(&replication.settings.own_stream_report()),
         Ask::Supply => encode(&Box::pin(replication.supply.answer_peer(body)).await),
-        Ask::PairReport => encode(&replication.settings.own_pair_reports()),
+        Ask::PairReport => replication.settings.encoded_pair_reports(),
+        Ask::StandbyLag => encode(&postcard::from_bytes(body).map(|ms| replication.settings.note_standby_lag(ms)).ok()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -30,7 +30,8 @@ pub fn sample_metrics(replication: &Replication, metrics: &NodeMetrics) {
     metrics.follow_link_up.set(u8::from(link.state == LinkState::Connected));
     metrics.follow_stopped.set(u8::from(link.state == LinkState::Stopped));
     metrics.follow_lag_bytes.set(link.lag_bytes as f64);
-    metrics.standby_lag.set(replication.settings.standby_status_here().map_or(0, |link| link.lag_ms) as f64 / 1000.0);
+    let own_lag_ms = replication.settings.standby_status_here().map(|link| link.lag_ms);
+    metrics.standby_lag.set(own_lag_ms.or_else(|| replication.settings.standby_lag_ms()).unwrap_or(0) as f64 / 1000.0);
     metrics.sealed.set(u8::from(matches!(topology.pairing().role, Role::Sealed(_))));
     metrics.rebalance_paused.set(u8::from(topology.is_paused()));
     metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);

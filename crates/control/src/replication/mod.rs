@@ -68,6 +68,7 @@ mod reports;
 mod routes;
 mod settings;
 mod supply;
+mod trailers;
 
 pub use answers::answer_questions;
 pub use coordinator::{Coordinator, Start};
@@ -91,4 +92,6 @@ pub use settings::{
     ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,
     StreamAnswer, StreamCall, UserFailure,
 };
-pub(crate) use supply::{ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, Rest};
+pub(crate) use supply::{
+    ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, RequestTrailer, Rest, SourceRefusal,
+};

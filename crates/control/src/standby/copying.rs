@@ -1,7 +1,8 @@
 //! Replaces the slots that the logs do not continue by a copy (`group/replica/slot_copy.rs`).
 //!
 //! § The copy is spooled whole before the old keys go, so a source that is lost meanwhile costs the standby nothing.
-//! § It is newer than all tracks, so the logs continue it even if its slots move at the source.
+//! § It is newer than all tracks, so the logs continue it even if its slots move at the source. The link's
+//! backlog takes the entries meanwhile.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -13,12 +14,14 @@ use kvorum_raft::blocking;
 use kvorum_runtime::ledger::{Grant, Part};
 use kvorum_topology::{GroupId, LinkState};
 
+use super::backlog::Backlog;
+use super::copy_room::SourceSizes;
 use super::error::LinkError;
 use super::planner::{Batch, Planner};
 use super::source::Source;
 use super::writer::Writer;
 use crate::files::Spool;
-use crate::replication::{Call, GroupCall, Label, Piece};
+use crate::replication::{Call, GroupCall, Label, Piece, RequestTrailer};
 
 const BATCH_BYTES_MIN: usize = 128 << 10;
 /// One change in a page holds a key and as many bytes of its value.
@@ -35,6 +38,7 @@ struct Spooled {
 /// The planner must have no batches left.
 pub(super) async fn copy_wanted(
     source: &mut Source,
+    backlog: &Backlog,
     planner: &mut Planner,
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
@@ -42,26 +46,28 @@ pub(super) async fn copy_wanted(
     let holders = state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
     let holders: Vec<_> = holders.map(|(group, _)| *group).collect();
     // § Old keys go all at once, or one group's copy could wait for ever for the memory of another's.
-    let has_old_keys = held_bytes(writer, wanted) > 0;
+    let has_old_keys = holds_keys(writer, wanted);
+    let mut sizes = None;
+    if holds_keys(writer, wanted.without(&state.missing_slots())) {
+        sizes.insert(SourceSizes::ask(source).await?).check_room(writer, wanted, 0).await?;
+    }
     for groups in holders.chunks(if has_old_keys { usize::MAX } else { 1 }) {
         let (mut copies, before) = (Vec::new(), wanted);
         for group in groups {
-            let copy = receive(*group, wanted, source, writer).await?;
+            let copy = receive(*group, wanted, source, backlog, writer).await?;
             wanted = wanted.without(&copy.slots);
             copies.push(copy);
         }
         let (slots, bytes) =
             (before.without(&wanted), copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add));
-        // § Whole data is not given up for a copy that cannot fit.
-        if let growth_bytes @ 1.. = bytes.saturating_sub(held_bytes(writer, slots))
-            && planner.state.missing_slots().is_empty()
-        {
-            writer.check_growth(growth_bytes)?;
+        if let Some(sizes) = &sizes {
+            sizes.check_room(writer, slots, bytes).await?;
         }
         if !source.is_current() {
             return Err(LinkError::Ended);
         }
         tracing::info!(group = %writer.group.id(), slot_count = slots.iter().count(), bytes, "loading a copy from the source");
+        planner.anchor(backlog.anchors());
         planner.change(PairChange::Clear(slots));
         writer.write_all(planner.take_batches()).await?;
         for copy in copies {
@@ -71,17 +77,25 @@ pub(super) async fn copy_wanted(
     Ok(())
 }
 
-fn held_bytes(writer: &Writer, slots: SlotSet) -> u64 {
-    slots.iter().map(|slot| writer.group.keyspace().slot_size(slot).1).sum()
+fn holds_keys(writer: &Writer, slots: SlotSet) -> bool {
+    slots.iter().any(|slot| writer.group.slot_bytes(slot) > 0)
 }
 
-async fn receive(group: GroupId, wanted: SlotSet, source: &mut Source, writer: &Writer) -> Result<Spooled, LinkError> {
+async fn receive(
+    group: GroupId,
+    wanted: SlotSet,
+    source: &mut Source,
+    backlog: &Backlog,
+    writer: &Writer,
+) -> Result<Spooled, LinkError> {
     let site = &writer.site;
     let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.replication.supply.budget_bytes());
-    let first = source.call(Call::Groups { calls, slots: wanted, bytes_max }).await?.pieces.pop();
-    let Some(Piece { label: Label::Copy(head), mut bytes, mut rest }) = first.transpose()? else {
+    let trailer = RequestTrailer { anchors: backlog.anchors(), lag_ms: None };
+    let first = source.call_with(Call::Groups { calls, slots: wanted, bytes_max }, trailer).await?.pieces.pop();
+    let Some(Piece { label: Label::Copy(head), mut bytes, mut rest, anchor }) = first.transpose()? else {
         return Err(LinkError::Damaged);
     };
+    backlog.note_anchor(group, anchor);
     // Only now, because this state keeps an operator from promoting the standby of a lost source.
     site.note(writer.group.id(), &|note| (note.state, note.trouble) = (LinkState::Sync, None));
     let named = head.slots.iter().map(|(slot, _)| Slot::new(slot.get()).filter(|slot| wanted.contains(*slot)));

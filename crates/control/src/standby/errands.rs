@@ -1,4 +1,5 @@
-//! The meta leader's work at the other cluster: copying its definitions, and the steps of a planned promotion.
+//! The meta leader's work at the other cluster: copying its definitions, reporting the lag, and the steps of a
+//! planned promotion.
 //!
 //! Each step is in the meta group's record and can be repeated, so a promotion goes on without its operator and
 //! through any failover.
@@ -11,10 +12,11 @@ use tokio::time::Instant;
 
 use super::error::LinkError;
 use super::source::{Site, Source};
-use crate::replication::{Answer, Call};
+use crate::replication::{Answer, Call, RequestTrailer};
 
 const DEFINITIONS_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const SEALS_POLL: Duration = Duration::from_millis(10);
 /// A promotion is cancelled when the source may have refused writes for this long.
 const SEALED_MAX: Duration = Duration::from_secs(30);
@@ -26,6 +28,8 @@ struct Errands<'a> {
     open_at: Instant,
     /// The source's answer once it is sealed.
     sealed: Option<Answer>,
+    /// When the source should next hear of the lag.
+    next_report: Instant,
 }
 
 /// Runs until this node no longer leads the meta group, or the cluster's role changes.
@@ -33,7 +37,7 @@ pub(super) async fn run_errands(site: &Site) -> GroupId {
     let first = site.topology();
     let Some(counterpart) = counterpart_of(first.pairing()) else { return GroupId::META };
     let source = Source::new(site, counterpart, first.pairing().generation, GroupId::META);
-    let mut errands = Errands { site, source, open_at: Instant::now(), sealed: None };
+    let mut errands = Errands { site, source, open_at: Instant::now(), sealed: None, next_report: Instant::now() };
     loop {
         let topology = site.topology();
         if !site.replication.meta.leads()
@@ -75,8 +79,16 @@ impl Errands<'_> {
     }
 
     async fn copy_definitions(&mut self, pairing: &Pairing) -> Result<(), LinkError> {
-        let Answer { lineage, definitions, .. } =
-            self.source.call(Call::Definitions(pairing.definitions_version)).await?;
+        let report = RequestTrailer { lag_ms: self.due_report().await, ..RequestTrailer::default() };
+        let Answer { lineage, definitions, trailer, .. } =
+            self.source.call_with(Call::Definitions(pairing.definitions_version), report).await?;
+        let topology = self.site.topology();
+        if let Some(values) = trailer.settings.filter(|values| values != topology.source_settings()) {
+            let op = MetaOp::NoteSourceSettings { generation: pairing.generation, values };
+            if op.level() <= topology.level() {
+                self.site.replication.meta.propose_anywhere(&op).await?;
+            }
+        }
         // § A later forced promotion of this standby must go beyond the source's era.
         if lineage.era > pairing.era {
             self.site.replication.settings.change_pairing(pairing, &|next| next.era = lineage.era).await?;
@@ -85,6 +97,16 @@ impl Errands<'_> {
             self.site.replication.meta.propose_anywhere(&op).await?;
         }
         Ok(())
+    }
+
+    /// The lag, if it is time to report it and every group has told its own.
+    async fn due_report(&mut self) -> Option<u64> {
+        if Instant::now() < self.next_report {
+            return None;
+        }
+        self.next_report = Instant::now() + REPORT_INTERVAL;
+        let status = self.site.replication.settings.pair_status().await.filter(|status| status.is_settled)?;
+        Some(status.link?.lag_ms)
     }
 
     /// § Commits the promotion only when every group has applied the source's seals, and the definitions are final.

@@ -46,8 +46,12 @@ pub enum OrderError {
     Promoting,
     #[error("the standby has not caught up with its source ({0}); if the source is lost, use --force")]
     Behind(String),
-    #[error("the standby is copying its source, and would lack keys")]
-    Copying,
+    #[error("the standby is copying its source, and would lack keys ({0}); wait, or use --force --accept-missing")]
+    Copying(String),
+    #[error("slots {0} are missing, because their copy is unfinished; --force --accept-missing promotes without them")]
+    Missing(String),
+    #[error("the old source cannot reach this cluster ({0})")]
+    WayBack(String),
     #[error("a group of this cluster has no leader that answers")]
     Unsettled,
     #[error("the source could not log in to this cluster afterwards; give --url with a login that is valid here")]

@@ -8,20 +8,24 @@
 //! | file | holds |
 //! |---|---|
 //! | `supervisor` | the node's task: has led groups log their role, and runs their links and the errands |
-//! | `link` | one group's loop: poll, plan, log |
+//! | `link` | one group's loop: read, plan, log |
+//! | `fetcher`, `backlog` | polling the source, and the entries that wait to be logged |
 //! | `planner`, `freshness` | which of the source's ops count, and how far behind the group is. Pure |
-//! | `copying` | replacing slots by a copy |
+//! | `copying`, `copy_room` | replacing slots by a copy, if all groups' copies fit |
 //! | `writer` | logging a batch when there is room |
 //! | `errands` | on the meta leader: copying definitions, and the steps of a promotion |
-//! | `orders` | what an operator asks for |
+//! | `orders`, `way_back` | what an operator asks for, and the check ahead of a promotion |
 //! | `source`, `line` | calls to the other cluster, and their connection |
 //!
 //! `topology/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and
 //! `replication/supply/` the source's side.
 
+mod backlog;
+mod copy_room;
 mod copying;
 mod errands;
 mod error;
+mod fetcher;
 mod freshness;
 mod line;
 mod link;
@@ -29,6 +33,7 @@ mod orders;
 mod planner;
 mod source;
 mod supervisor;
+mod way_back;
 mod writer;
 
 #[cfg(debug_assertions)]
@@ -38,3 +43,4 @@ pub use error::OrderError;
 pub use line::{Dial, Line};
 pub use line::{dial_by_tcp, parse_login};
 pub use source::{Site, introduce};
+pub use way_back::try_way_back;

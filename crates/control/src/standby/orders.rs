@@ -1,6 +1,5 @@
 //! What an operator asks of a pair. Each order changes only the meta group's record, and is safe to repeat.
 
-use kvorum_config::SOURCE_ADDRESS_COUNT_MAX;
 use kvorum_topology::{Counterpart, Errand, LinkState, Login, Pairing, Promotion, Role, StandbyStatus, Task, Topology};
 
 use super::error::OrderError;
@@ -55,17 +54,6 @@ impl Site {
         self.record(&topology, &|next| (next.has_standby, next.errand) = (false, None)).await
     }
 
-    /// This cluster's nodes, with the user and password that it uses at its source. `None` unless it is a standby.
-    pub fn usual_way_back(&self) -> Option<Login> {
-        let topology = self.topology();
-        let addresses = topology.nodes().values().map(|info| info.address()).take(SOURCE_ADDRESS_COUNT_MAX).collect();
-        Some(Login {
-            addresses,
-            has_tls: self.replication.peers.tls().is_on(),
-            ..topology.pairing().source()?.login.clone()
-        })
-    }
-
     /// Begins a planned promotion, after which the source follows this cluster by the login `back`.
     pub async fn promote(&self, back: Option<Login>) -> Result<(), OrderError> {
         let topology = self.topology();
@@ -85,13 +73,29 @@ impl Site {
     /// Takes writes without asking the other cluster, which the operator knows to be lost.
     pub async fn promote_by_force(&self) -> Result<(), OrderError> {
         let topology = self.topology();
+        if topology.pairing().source().is_some() {
+            self.whole_link().await?;
+        }
+        self.force(&topology).await
+    }
+
+    /// Like [`Self::promote_by_force`], even if slots are missing. Each group empties those as it logs its new role.
+    pub async fn promote_without_missing(&self) -> Result<(), OrderError> {
+        let topology = self.topology();
+        if topology.pairing().source().is_some() {
+            self.settled_link().await?;
+        }
+        self.force(&topology).await
+    }
+
+    async fn force(&self, topology: &Topology) -> Result<(), OrderError> {
         let raise = match topology.pairing().role {
-            Role::Primary => return self.confirm_promoted(&topology).await,
+            Role::Primary => return self.confirm_promoted(topology).await,
             // The lost standby may have begun the next era.
             Role::Sealed(_) => 2,
-            Role::Standby(_) => self.whole_link().await.map(|_| 1)?,
+            Role::Standby(_) => 1,
         };
-        self.record(&topology, &|next| next.promote(next.era.saturating_add(raise))).await
+        self.record(topology, &|next| next.promote(next.era.saturating_add(raise))).await
     }
 
     pub async fn cancel_promotion(&self) -> Result<(), OrderError> {
@@ -113,9 +117,18 @@ impl Site {
 
     /// § Fails unless every group is known to have whole slots, and is not about to replace them.
     async fn whole_link(&self) -> Result<StandbyStatus, OrderError> {
+        let link = self.settled_link().await?;
+        match (link.state == LinkState::Sync, link.missing_slots.is_empty()) {
+            (false, true) if link.is_whole => Ok(link),
+            (false, false) => Err(OrderError::Missing(link.missing_slots)),
+            (true, false) => Err(OrderError::Copying(format!("slots {} are missing", link.missing_slots))),
+            (_, true) => Err(OrderError::Copying("slots may be missing at any moment".to_owned())),
+        }
+    }
+
+    async fn settled_link(&self) -> Result<StandbyStatus, OrderError> {
         let status = self.replication.settings.pair_status().await.filter(|status| status.is_settled);
-        let link = status.and_then(|status| status.link).ok_or(OrderError::Unsettled)?;
-        if link.is_whole && link.state != LinkState::Sync { Ok(link) } else { Err(OrderError::Copying) }
+        status.and_then(|status| status.link).ok_or(OrderError::Unsettled)
     }
 
     async fn meet(&self, topology: &Topology, login: Login) -> Result<Counterpart, OrderError> {

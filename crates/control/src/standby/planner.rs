@@ -1,14 +1,21 @@
-//! Turns extracts of the source's logs into batches for one group of the standby. Pure.
+//! Turns extracts of the source's logs into batches for one group of the standby.
 //!
 //! § It replays the slot table of each of the source's groups, and drops the ops that did nothing there: those on a
-//! frozen slot, a flush during a move, and all ops under a seal. An entry of the source is never divided between
-//! batches, so readers see all of a transaction or none of it.
+//! frozen slot, a flush during a move, and all ops under a seal. An entry with transactions is never divided between
+//! batches, so readers see all of a transaction or none of it. Any other entry may be divided between two ops, as the
+//! source itself divides a pipeline.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use kvorum_command::Outline;
 use kvorum_command::op::{EntryFacts, OpCode};
-use kvorum_group::{ExtractedEntry, FollowOp, MoveOp, PairChange, PairState, StandbyOps, StreamStep, flushed_slots};
+use kvorum_group::{
+    Anchor, BatchSizer, ExtractedEntry, FollowOp, Group, MoveOp, PairChange, PairState, StandbyOps, StreamStep,
+    flushed_slots,
+};
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
-use kvorum_topology::GroupId;
+use kvorum_topology::{GroupId, STANDBY_ADDITIONS_LEVEL, Topology};
 
 use super::error::LinkError;
 
@@ -28,7 +35,11 @@ pub(super) struct Planner {
     pub own: SlotSet,
     /// The standby's feature level.
     pub level: u16,
-    pub batch_bytes_max: usize,
+    /// § With `--spread`, a source with one group keeps to the rules of several.
+    has_spread: bool,
+    group: Arc<Group>,
+    /// Has the ops of `open`.
+    sizer: BatchSizer,
     full: Vec<Batch>,
     open: Batch,
 }
@@ -42,8 +53,27 @@ pub(super) struct Wait {
 }
 
 impl Planner {
-    pub fn new(state: PairState) -> Self {
-        Self { own: state.own_slots(), state, level: 0, batch_bytes_max: 0, full: Vec::new(), open: Batch::default() }
+    pub fn new(state: PairState, group: &Arc<Group>, topology: &Topology) -> Self {
+        Self {
+            own: state.own_slots(),
+            state,
+            level: topology.level(),
+            has_spread: !topology.spread().is_empty(),
+            group: group.clone(),
+            sizer: BatchSizer::new(group),
+            full: Vec::new(),
+            open: Batch::default(),
+        }
+    }
+
+    /// § Call it ahead of the ops or pages that the anchors cover.
+    pub fn anchor(&mut self, anchors: Vec<(GroupId, Anchor)>) {
+        for (group, anchor) in anchors {
+            let is_tracked = self.state.tracks.iter().any(|(own, _)| *own == group);
+            if self.level >= STANDBY_ADDITIONS_LEVEL && is_tracked && self.state.anchor(group) < Some(anchor) {
+                self.change(PairChange::Anchor { group, anchor });
+            }
+        }
     }
 
     pub fn change(&mut self, change: PairChange) {
@@ -55,14 +85,14 @@ impl Planner {
         self.open.changes.push(change);
         // § One group can run commands and compaction rules across slots, which several groups cannot repeat.
         let is_united = || self.state.tracks.iter().any(|(_, track)| Slot::all().all(|slot| track.table.owns(slot)));
-        if may_unite && self.own != SlotSet::ALL && is_united() {
+        if may_unite && !self.has_spread && self.own != SlotSet::ALL && is_united() {
             self.change(PairChange::Halt(ONE_GROUP.to_owned()));
         }
     }
 
     /// Whether there is more to log than that time has passed.
     pub fn has_news(&self) -> bool {
-        let is_news = |change: &PairChange| !matches!(change, PairChange::Advance { .. });
+        let is_news = |change: &PairChange| !matches!(change, PairChange::Advance { .. } | PairChange::Anchor { .. });
         !self.full.is_empty() || !self.open.ops.bytes.is_empty() || self.open.changes.iter().any(is_news)
     }
 
@@ -73,7 +103,7 @@ impl Planner {
 
     /// Takes entries off the extracts until all are empty or wait. The oldest entry goes first, so that a cache's
     /// evictions keep pace with the writes of its other groups.
-    pub fn plan(&mut self, extracts: &[(GroupId, Vec<u8>)]) -> Result<Vec<Wait>, LinkError> {
+    pub fn plan(&mut self, extracts: &[(GroupId, Bytes)]) -> Result<Vec<Wait>, LinkError> {
         let mut queues = Vec::new();
         for (group, bytes) in extracts {
             let mut rest = &bytes[..];
@@ -109,22 +139,39 @@ impl Planner {
     fn close_batch(&mut self) {
         if !self.open.changes.is_empty() {
             self.full.push(std::mem::take(&mut self.open));
+            self.sizer = BatchSizer::new(&self.group);
         }
     }
 
     fn add_entry(&mut self, group: GroupId, entry: ExtractedEntry<'_>) -> Result<(), LinkError> {
+        let (before, stamp) = (self.state.track(group).place, entry.facts.stamp);
         if entry.facts.level > self.level {
             return Err(LinkError::Level(entry.facts.level));
-        } else if entry.place.index <= self.state.track(group).place.index {
+        } else if entry.place.index <= before.index {
             return Err(LinkError::Damaged);
-        } else if !self.open.ops.bytes.is_empty() && self.open.ops.bytes.len() + entry.op_bytes() > self.batch_bytes_max
+        }
+        let is_divisible = self.level >= STANDBY_ADDITIONS_LEVEL
+            && !entry.is_isolated
+            && entry.ops().all(|(_, op, _)| !op.header.code.is_group_wide());
+        if self.open.ops.bytes.len() + entry.op_bytes() > self.sizer.logged_bytes_max && !self.open.ops.bytes.is_empty()
         {
             self.close_batch();
         }
-        self.change(PairChange::Advance { group, place: entry.place, stamp: entry.facts.stamp });
+        if !is_divisible && !self.size_whole(entry) && !self.open.ops.bytes.is_empty() {
+            self.close_batch();
+            self.size_whole(entry);
+        }
+        self.change(PairChange::Advance { group, place: before, stamp });
         self.open.ops.has_transaction |= entry.is_isolated && entry.op_bytes() > 0;
-        let start = self.open.ops.bytes.len();
+        let (mut start, mut passed) = (self.open.ops.bytes.len(), None);
         for (number, op, encoded) in entry.ops() {
+            if is_divisible && op.is_known() && !self.sizer.add(op) && !self.open.ops.bytes.is_empty() {
+                passed.into_iter().for_each(|position| self.change(PairChange::Pass { group, position }));
+                self.close_batch();
+                self.sizer.add(op);
+                start = 0;
+            }
+            passed = Some((entry.place.index, number));
             let (track, code, position) = (self.state.track(group), op.header.code, (entry.place.index, number));
             let (facts, slot) = (EntryFacts { stamp: track.stamp, ..entry.facts }, op.header.key_slot.slot());
             let counts = match code {
@@ -139,10 +186,16 @@ impl Planner {
             } else if !self.is_following() {
                 self.open.ops.bytes.truncate(start);
                 self.close_batch();
-                break;
+                return Ok(());
             }
         }
+        self.change(PairChange::Advance { group, place: entry.place, stamp });
         Ok(())
+    }
+
+    /// Adds all of an entry's ops to the open batch's size. False if the batch then needs too much memory.
+    fn size_whole(&mut self, entry: ExtractedEntry<'_>) -> bool {
+        entry.ops().all(|(_, op, _)| !op.is_known() || self.sizer.add(op))
     }
 
     /// Whether all of an op over several key slots counts. If only some of them do, this adds their part of the op.

@@ -4,22 +4,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_config::Config;
+use kvorum_config::{Config, HostPort};
 use kvorum_raft::known_level;
 use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
 
 use super::error::LinkError;
 use super::line::{Dial, Line};
-use crate::replication::{Answer, Call, LinkNote, Piece, Replication, Request, Rest};
+use crate::replication::{Answer, Call, LinkNote, Piece, Replication, Request, RequestTrailer, Rest};
 
 /// What the standby's code needs of its node.
 #[derive(Clone)]
 pub struct Site {
     pub(super) replication: Arc<Replication>,
     pub(super) dial: Dial,
-    /// Where copies are spooled.
+    /// Where copies and entries are spooled.
     pub(super) directory: PathBuf,
     pub(super) free_bytes_min: u64,
+    /// `standby-log-bytes`.
+    pub(super) log_bytes: u64,
+    /// `standby-address`.
+    pub(super) addresses: Option<Vec<HostPort>>,
 }
 
 pub(super) struct Source {
@@ -39,12 +43,20 @@ struct Caller {
 
 /// Asks a cluster for its lineage and its hash secret.
 pub async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) -> Result<Answer, LinkError> {
-    Caller::default().call(dial, login, &Request { level: known_level(), expected, call: Call::Hello }).await
+    let request = Request { level: known_level(), expected, call: Call::Hello, trailer: RequestTrailer::default() };
+    Caller::default().call(dial, login, &request).await
 }
 
 impl Site {
     pub fn new(replication: Arc<Replication>, config: &Config, dial: Dial) -> Self {
-        Self { replication, dial, directory: config.data_dir.clone(), free_bytes_min: config.disk_free_min.0 }
+        Self {
+            replication,
+            dial,
+            directory: config.data_dir.clone(),
+            free_bytes_min: config.disk_free_min.0,
+            log_bytes: config.standby_log_bytes.0,
+            addresses: config.standby_addresses(),
+        }
     }
 
     pub(super) fn topology(&self) -> Arc<kvorum_topology::Topology> {
@@ -84,9 +96,19 @@ impl Source {
         is_current(&self.site, &self.counterpart, self.generation)
     }
 
+    /// The same source, over a line of its own.
+    pub fn twin(&self) -> Self {
+        let caller = Caller { line: None, turn: self.caller.turn };
+        Self { site: self.site.clone(), counterpart: self.counterpart.clone(), generation: self.generation, caller }
+    }
+
     pub async fn call(&mut self, call: Call) -> Result<Answer, LinkError> {
+        self.call_with(call, RequestTrailer::default()).await
+    }
+
+    pub async fn call_with(&mut self, call: Call, trailer: RequestTrailer) -> Result<Answer, LinkError> {
         let Self { site, counterpart, generation, caller } = self;
-        let request = Request { level: site.topology().level(), expected: Some(counterpart.lineage), call };
+        let request = Request { level: site.topology().level(), expected: Some(counterpart.lineage), call, trailer };
         let mut topologies = site.replication.replicas.newest_topologies();
         let ends = async { while is_current(site, counterpart, *generation) && topologies.changed().await.is_ok() {} };
         tokio::select! {

@@ -10,7 +10,7 @@ use kvorum_group::{Group, Mode, PairChange};
 use kvorum_topology::{GroupId, Role, Topology};
 
 use super::errands::run_errands;
-use super::link::Link;
+use super::link::run_link;
 use super::source::{Site, Source};
 use super::writer::Writer;
 
@@ -26,9 +26,11 @@ impl Site {
         loop {
             let topology = self.topology();
             let pairing = topology.pairing();
+            // A standby that never reports must show as one that lags.
+            self.replication.settings.standby_lag_ms();
             for group in replicas.led_groups().into_iter().filter(|_| pairing.generation > 0) {
                 let follows = topology.is_read_only() && pairing.source().is_some() && topology.is_in_use(group.id());
-                if !busy.contains(&group.id()) && (follows || due_turn(&topology, &group).is_some()) {
+                if !busy.contains(&group.id()) && (follows || is_turn_due(&topology, &group)) {
                     busy.push(group.id());
                     work.push(Box::pin(self.lead(group)));
                 }
@@ -56,10 +58,10 @@ impl Site {
         let topology = self.topology();
         let pairing = topology.pairing();
         if let Some(source) = pairing.source().filter(|_| group.pair().generation == pairing.generation) {
-            Link::new(self, &group, Source::new(self, source, pairing.generation, group.id())).run().await;
+            run_link(self, &group, Source::new(self, source, pairing.generation, group.id())).await;
         } else if let Ok((mut writer, _)) = Writer::begin(self, &group).await
-            && let Some(turn) = due_turn(&topology, &group)
-            && writer.write_change(turn).await.is_ok()
+            && is_turn_due(&topology, &group)
+            && writer.write_changes(turn(&topology, &group)).await.is_ok()
         {
             tracing::info!(group = %group.id(), mode = ?group.pair().mode, "the group has a new role");
         } else {
@@ -69,13 +71,26 @@ impl Site {
     }
 }
 
-fn due_turn(topology: &Topology, group: &Group) -> Option<PairChange> {
-    let pairing = topology.pairing();
+fn is_turn_due(topology: &Topology, group: &Group) -> bool {
+    let is_behind = group.pair().generation < topology.pairing().generation;
+    is_behind && (topology.is_primary() || topology.is_read_only()) && group.is_founded()
+}
+
+/// The changes by which the group takes the cluster's role.
+fn turn(topology: &Topology, group: &Group) -> Vec<PairChange> {
+    let (pairing, before) = (topology.pairing(), group.pair());
     let mode = match pairing.role {
         Role::Primary => Mode::Writable,
         Role::Sealed(promotion) => Mode::Sealed(promotion),
         Role::Standby(_) => Mode::Standby { is_at_origins: pairing.is_as_sealed },
     };
-    let is_due = group.pair().generation < pairing.generation && (topology.is_primary() || topology.is_read_only());
-    (is_due && group.is_founded()).then_some(PairChange::Turn { generation: pairing.generation, mode })
+    let mut changes = vec![PairChange::Turn { generation: pairing.generation, mode }];
+    if mode.is_standby() && pairing.is_as_sealed && before.mode.seal().is_some() {
+        // § The new source has taken writes since the seal, however late this cluster has heard of that.
+        changes.push(PairChange::Complete(before.complete_at));
+    } else if mode.is_standby() {
+        // § These keys are no earlier state of the source, so they must neither be served nor be promoted.
+        changes.push(PairChange::Clear(topology.slots_of(group.id()).collect()));
+    }
+    changes
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use kvorum_command::Outline;
 use kvorum_command::op::OpCode;
-use kvorum_group::{FollowFence, FollowOp, Group, PairChange, PairState};
+use kvorum_group::{BatchWant, FollowFence, FollowOp, Group, PairChange, PairState};
 use kvorum_runtime::ledger::signed;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::NodeMemory;
@@ -33,7 +33,8 @@ const MAXMEMORY_MARGIN_BYTES: u64 = 2 << 20;
 pub(super) struct Writer {
     pub site: Site,
     pub group: Arc<Group>,
-    version: u64,
+    /// That of the group's state, once the last batch is applied.
+    pub version: u64,
     generation: u64,
 }
 
@@ -59,8 +60,8 @@ impl Writer {
         Ok(())
     }
 
-    pub async fn write_change(&mut self, change: PairChange) -> Result<(), LinkError> {
-        self.log(BytesMut::new(), vec![change], false).await
+    pub async fn write_changes(&mut self, changes: Vec<PairChange>) -> Result<(), LinkError> {
+        self.log(BytesMut::new(), changes, false).await
     }
 
     /// Fails unless the data may grow by this much.
@@ -87,12 +88,13 @@ impl Writer {
             .ok_or(LinkError::Ended)
     }
 
-    /// § A standby neither evicts nor refuses, so the source's writes wait in the source's log.
+    /// § A standby neither evicts nor refuses, so the source's writes wait in the link's backlog and the source's log.
     async fn await_room(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
         let (replicas, group, mut pause) = (&self.site.replication.replicas, &self.group, ROOM_PAUSE_MIN);
         let (began, is_copy) =
             (Instant::now(), Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE));
         let grows = is_copy || Outline::all(&ops).any(|op| kvorum_command::grows(op.header.code));
+        let mut want = None;
         loop {
             let delay = if group.refuses_writes() || !replicas.space().fits(ops.len() as u64) {
                 Delay::Disk
@@ -101,6 +103,7 @@ impl Writer {
             } else if group.admits_from_source(&mut ops).await.ok_or(LinkError::Ended)? {
                 break;
             } else {
+                want.get_or_insert_with(|| BatchWant::new(group, &ops));
                 Delay::Memory
             };
             if !group.leads() || self.site.topology().pairing().generation != self.generation {

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::replica::handle::Group;
-use crate::state_machine::{LogPlace, Track};
+use crate::state_machine::{Anchor, LogPlace, Track};
 
 const READ_TIME_MAX: Duration = Duration::from_millis(100);
 /// A longer op is not copied.
@@ -38,6 +38,8 @@ pub struct Extract {
     pub commit_index: Option<u64>,
     /// Further entries are ready.
     pub is_cut: bool,
+    /// The last entry that has a nonce.
+    pub anchor: Option<Anchor>,
     pub grant: Grant,
 }
 
@@ -73,6 +75,7 @@ struct Encoder {
     /// The size of the entries that `parts` keep alive.
     shared_bytes: usize,
     stamp: Timestamp,
+    anchor: Option<Anchor>,
     /// Where the last entry begins in `open`, if it has no ops.
     empty_at: Option<usize>,
 }
@@ -140,7 +143,7 @@ impl Group {
         }
         grant.record(encoder.bytes() as u64);
         encoder.parts.push_back(encoder.open.freeze());
-        Ok(Extract { parts: encoder.parts, commit_index, is_cut: next < end, grant })
+        Ok(Extract { parts: encoder.parts, commit_index, is_cut: next < end, anchor: encoder.anchor, grant })
     }
 
     /// How much of its newest log this replica keeps for a standby. § That log gives way to the data and to writes,
@@ -184,6 +187,8 @@ impl Encoder {
         self.empty_at.into_iter().for_each(|at| self.open.truncate(at));
         self.empty_at = (count == 0).then_some(self.open.len());
         self.stamp = header.map_or(self.stamp, |header| header.stamp.max(self.stamp));
+        self.anchor =
+            header.map(|header| Anchor { index: entry.log_id.index, nonce: header.origin.nonce }).or(self.anchor);
         let (seq, level) = header.map_or((0, 0), |header| (header.seq, header.level));
         for number in [entry.log_id.index, entry.log_id.leader_id.term, self.stamp.0.cast_unsigned(), seq] {
             self.open.put_u64_le(number);

@@ -83,12 +83,6 @@ impl Group {
         Fitting::new(forecast, room).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
 
-    /// The size of a standby's batch whose quick bound fits the credit.
-    #[doc(hidden)]
-    pub fn source_batch_bytes(&self) -> usize {
-        (self.memory.room(self.id()).credit_bytes() / 32).clamp(16 << 10, 256 << 10) as usize
-    }
-
     /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
     /// is ending.
     #[doc(hidden)]

@@ -31,6 +31,8 @@
 //! | read rounds | READONLY reads | asks the leader for a read index | `read_rounds` |
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `start` |
 
+mod anchors;
+mod batch_sizer;
 mod control;
 mod extract;
 mod following;
@@ -60,6 +62,7 @@ mod trimming;
 mod waiting;
 mod watching;
 
+pub use batch_sizer::{BatchSizer, BatchWant};
 pub use extract::{Extract, ExtractedEntry, SupplyError};
 pub use handle::{Group, NoLeader, TransferError};
 pub use image::BackupImage;

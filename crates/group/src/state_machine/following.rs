@@ -81,7 +81,7 @@ impl FollowOp {
         match self {
             Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
             Self::Stream(_) => STREAMS_LEVEL,
-            Self::Pair(_) => STANDBY_LEVEL,
+            Self::Pair(changes) => changes.iter().map(PairChange::level).fold(STANDBY_LEVEL, u16::max),
         }
     }
 }

@@ -85,6 +85,8 @@ pub struct GroupState {
     pub(crate) duties: Arc<super::PairDuties>,
     /// How much log for a standby the disk has room for.
     pub(crate) standby_disk_bytes: AtomicU64,
+    /// The last anchor of a standby that was found in the log.
+    pub(crate) found_anchor: Mutex<super::Anchor>,
     /// See `Group::lacks_snapshot`.
     pub(crate) lacks_snapshot: AtomicBool,
     /// Not replicated. Locked after `following`.
@@ -180,6 +182,7 @@ impl GroupState {
             is_following: AtomicBool::new(false),
             duties: Arc::default(),
             standby_disk_bytes: AtomicU64::new(u64::MAX),
+            found_anchor: Mutex::default(),
             lacks_snapshot: AtomicBool::new(false),
             link: Mutex::default(),
             changes: watch::Sender::new(0),

@@ -66,4 +66,4 @@ pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 pub(super) use snapshot::{empty_head, load};
 pub use standby_ops::{PairDuties, StandbyOps};
 pub use sweep::{Sweep, SweepSettings};
-pub use tracks::{CopyHead, LogPlace, Mode, PairChange, PairState, Track};
+pub use tracks::{Anchor, CopyHead, LogPlace, Mode, PairChange, PairState, Track};

@@ -39,6 +39,7 @@ use crate::state_machine::group_state::{Applied, GroupState};
 use crate::state_machine::room::Thread;
 use crate::state_machine::slots::SlotTable;
 use crate::state_machine::stall::LoadedFile;
+use crate::state_machine::tracks::PairTrailer;
 
 /// Writing a snapshot is throttled to a quarter of a core. A group's replicas may write theirs at the same time, which
 /// would delay clients on nodes that share cores or have only one. § There is no throttling while the log is full,
@@ -105,11 +106,15 @@ impl Head {
     }
 
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let encoded = match (self.following.version, self.following.cursors.generation + self.following.pair.generation)
-        {
+        let FollowState { version, cursors, pair, .. } = &self.following;
+        let encoded = match (*version, cursors.generation + pair.generation) {
             (0, _) => postcard::to_stdvec(self),
             (_, 0) => postcard::to_stdvec(&(self, &self.following)),
-            (_, _) => postcard::to_stdvec(&(self, &self.following, &self.following.cursors, &*self.following.pair)),
+            _ if pair.trailer == PairTrailer::default() => {
+                postcard::to_stdvec(&(self, &self.following, cursors, &**pair))
+            }
+            // Release 0.5 ignores the trailer.
+            (_, _) => postcard::to_stdvec(&(self, &self.following, cursors, &**pair, &pair.trailer)),
         };
         encoded.map_err(io::Error::other)
     }
@@ -128,7 +133,11 @@ impl Head {
             (head.following, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (head.following.cursors, *Arc::make_mut(&mut head.following.pair)) = postcard::from_bytes(rest)?;
+            ((head.following.cursors, *Arc::make_mut(&mut head.following.pair)), rest) =
+                postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            Arc::make_mut(&mut head.following.pair).trailer = postcard::from_bytes(rest)?;
         }
         Ok(head)
     }

@@ -133,6 +133,7 @@ pub(super) fn apply(state: &GroupState, changes: &[PairChange], position: Positi
     let (missed, missing) = (before.missing_slots(), pair.missing_slots());
     // § Clients must not mistake a part of a copy for all of it after a forced promotion.
     let unfinished = (before.mode.is_standby() && !pair.mode.is_standby()).then_some(missed);
+    unfinished.into_iter().for_each(|slots| pair.trailer.emptied_slots = slots);
     let cleared =
         changes.iter().filter_map(|change| if let PairChange::Clear(slots) = change { Some(*slots) } else { None });
     state.lacks_snapshot.fetch_or(!missing.is_empty(), Relaxed);

@@ -9,7 +9,7 @@
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::planted::{self, Bug};
-use kvorum_topology::{GroupId, MoveId, Promotion};
+use kvorum_topology::{GroupId, MoveId, Promotion, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::slots::{Effect, Held, MoveOp, Outcome, SlotTable};
@@ -31,6 +31,26 @@ pub struct PairState {
     pub copied_slots: u64,
     /// Why the link has stopped for good.
     pub halt: Option<String>,
+    /// Encoded behind the other fields, once it is in use.
+    #[serde(skip)]
+    pub trailer: PairTrailer,
+}
+
+/// What release 0.6 has added to [`PairState`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PairTrailer {
+    /// A track that release 0.5 has logged or supplied has none.
+    anchors: Vec<(GroupId, Anchor)>,
+    /// The slots that were missing when the group was promoted. Apply never reads this.
+    pub emptied_slots: SlotSet,
+}
+
+/// § An entry of a source's group, with the nonce of the process that proposed it. The standby's data depends on no
+/// later entry. A source that goes back to a copy of its directory repeats indexes and terms, but never a nonce.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Anchor {
+    pub index: u64,
+    pub nonce: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,8 +88,8 @@ enum SlotCopy {
     Missing,
     /// Whole and readable, but the source's log no longer continues it.
     Stale,
-    /// `since` is the position of the copy in the holder's log. Moves up to `taken` are over, and `frozen` is the last
-    /// move whose giver has been followed to its `Freeze`.
+    /// The slot has the ops of the holder's log up to `since`, even if the track is behind that. Moves up to `taken` are
+    /// over, and `frozen` is the last move whose giver has been followed to its `Freeze`.
     Current { holder: GroupId, since: (u64, u32), taken: MoveId, frozen: MoveId },
 }
 
@@ -121,6 +141,21 @@ pub enum PairChange {
     },
     Complete(Timestamp),
     Halt(String),
+    Anchor {
+        group: GroupId,
+        anchor: Anchor,
+    },
+    /// The ops of the group's next entry are applied up to this position. Its other ops come in later batches.
+    Pass {
+        group: GroupId,
+        position: (u64, u32),
+    },
+}
+
+impl PairChange {
+    pub(super) fn level(&self) -> u16 {
+        if matches!(self, Self::Anchor { .. } | Self::Pass { .. }) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
 }
 
 impl Mode {
@@ -136,6 +171,10 @@ impl Mode {
 impl PairState {
     pub fn track(&self, group: GroupId) -> &Track {
         &self.tracks[self.index_of(group)].1
+    }
+
+    pub fn anchor(&self, group: GroupId) -> Option<Anchor> {
+        self.trailer.anchors.iter().find(|(own, _)| *own == group).map(|(_, anchor)| *anchor)
     }
 
     pub fn own_slots(&self) -> SlotSet {
@@ -206,6 +245,7 @@ impl PairState {
             PairChange::Open(ref tracks) => self.open(tracks),
             PairChange::Close(group) => {
                 let (_, track) = self.tracks.remove(self.index_of(group));
+                self.trailer.anchors.retain(|(own, _)| *own != group);
                 Slot::all().filter(|slot| track.table.owns(*slot)).for_each(|slot| self.lose(slot));
             }
             PairChange::Advance { group, place, stamp } => {
@@ -216,7 +256,7 @@ impl PairState {
             PairChange::Seal { group, seal } => self.track_mut(group).seal = seal,
             PairChange::Lose(slot) => self.lose(slot),
             PairChange::LoseAll => {
-                (self.tracks, self.next_group) = Default::default();
+                (self.tracks, self.next_group, self.trailer.anchors) = Default::default();
                 Slot::all().for_each(|slot| self.lose(slot));
             }
             PairChange::Clear(slots) => slots.iter().for_each(|slot| self.copies[slot.index()] = SlotCopy::Missing),
@@ -226,6 +266,19 @@ impl PairState {
             }
             PairChange::Complete(at) => self.complete_at = at,
             PairChange::Halt(ref reason) => self.halt = Some(reason.clone()),
+            PairChange::Anchor { group, anchor } => {
+                self.trailer.anchors.retain(|(own, _)| *own != group);
+                self.trailer.anchors.push((group, anchor));
+            }
+            PairChange::Pass { group, position } => {
+                for copy in &mut self.copies {
+                    if let SlotCopy::Current { holder, since, .. } = copy
+                        && *holder == group
+                    {
+                        *since = position.max(*since);
+                    }
+                }
+            }
         }
     }
 

@@ -203,7 +203,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (FOLLOW_LINK_UP, Gauge, "1 if this node's links to the source are up and have loaded its snapshot."),
     (FOLLOW_STOPPED, Gauge, "1 if a link to the source has stopped at something that Kvorum cannot apply."),
     (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from a followed Redis and not yet committed."),
-    (STANDBY_LAG, Gauge, "On a standby, how far the groups that this node leads are behind the source; else 0."),
+    (STANDBY_LAG, Gauge, "How far the standby is behind its source. At a standby, only this node's groups count."),
     (SEALED, Gauge, "1 while the cluster refuses writes because its standby is being promoted."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
     (HISTORY, Gauge, "How far back this node's history reaches; 0 if it keeps none."),

@@ -5,8 +5,14 @@
 //! ```
 //! The connection is then closed. § A backup that fails ends without the mark, so no client takes it for complete.
 //!
-//! Two options are Kvorum's own. `rdb-settings 1` adds users and settings to the file. `rdb-stored 1` reports that a
-//! file has been verified and stored; as an option of REPLCONF it needs no permission that a backup's user lacks.
+//! These options are Kvorum's own. As options of REPLCONF they need no permission that a backup's user lacks.
+//!
+//! | option | meaning |
+//! |---|---|
+//! | `rdb-settings 1` | adds users and settings to the file |
+//! | `rdb-lag 1` | a standby replies with its lag in milliseconds, in place of OK |
+//! | `rdb-stored 1` | a file has been verified and stored |
+//! | `rdb-age MS` | with `rdb-stored`: the file lacks the writes of this long |
 
 use std::io;
 use std::time::Duration;
@@ -30,7 +36,7 @@ pub async fn replconf(args: &Args<'_>, shared: &Shared, session: &mut Session, r
     if args.len().is_multiple_of(2) {
         return WireError::Syntax.reply(reply);
     }
-    let (mut options, mut is_stored) = (session.sync_options, false);
+    let (mut options, mut is_stored, mut wants_lag, mut age_ms) = (session.sync_options, false, false, 0);
     for at in (1..args.len()).step_by(2) {
         let is = |offset: usize, word: &str| args[at + offset].eq_ignore_ascii_case(word.as_bytes());
         if is(0, "capa") {
@@ -43,15 +49,24 @@ pub async fn replconf(args: &Args<'_>, shared: &Shared, session: &mut Session, r
             options.wants_settings = is(1, "1");
         } else if is(0, "rdb-stored") && is(1, "1") {
             is_stored = true;
+        } else if is(0, "rdb-lag") && is(1, "1") {
+            wants_lag = true;
+        } else if let Some(ms) =
+            str::from_utf8(&args[at + 1]).ok().and_then(|ms| ms.parse().ok()).filter(|_| is(0, "rdb-age"))
+        {
+            age_ms = ms;
         } else {
             return reply.error(&BackupError::Option(WireError::echo(&args[at])).to_string());
         }
     }
-    if is_stored && let Err(error) = record_backup(shared).await {
+    if is_stored && let Err(error) = record_backup(shared, age_ms).await {
         return reply.error(&error.to_string());
     }
     session.sync_options = options;
-    reply.ok();
+    match if wants_lag { standby_lag_ms(shared).await } else { None } {
+        Some(lag_ms) => reply.integer(lag_ms.try_into().unwrap_or(i64::MAX)),
+        None => reply.ok(),
+    }
 }
 
 /// Returns what becomes of the connection, and where an error reply begins in the output.
@@ -89,11 +104,18 @@ pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
     Some(ranges.flatten().map(KeySlot::slot).collect())
 }
 
-async fn record_backup(shared: &Shared) -> Result<(), BackupError> {
+async fn standby_lag_ms(shared: &Shared) -> Option<u64> {
+    Some(Box::pin(shared.replication.settings.pair_status()).await?.link?.lag_ms)
+}
+
+/// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut off
+/// would silence the alert about missing backups.
+async fn record_backup(shared: &Shared, age_ms: u64) -> Result<(), BackupError> {
     if shared.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
         return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
     }
-    let op = MetaOp::RecordBackup { at: Timestamp::wall_now() };
+    let age_ms = age_ms.max(standby_lag_ms(shared).await.unwrap_or(0));
+    let op = MetaOp::RecordBackup { at: Timestamp(Timestamp::wall_now().0.saturating_sub_unsigned(age_ms).max(0)) };
     shared.replication.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
 }
 

@@ -5,9 +5,11 @@
 //! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
 //! `computing` builds long replies on another thread, and `fetching` awaits cold strings.
 //! `write_sampler` chooses the writes whose stages are timed. `key_mix` finds keys that `--spread` keeps apart.
+//! `demotion` closes all connections when the cluster becomes a standby.
 
 mod audit;
 mod computing;
+mod demotion;
 mod fetching;
 mod key_mix;
 mod notifications;
@@ -22,6 +24,7 @@ mod write_sampler;
 
 pub use computing::compute_reply;
 pub(crate) use computing::{Admitted, append_long};
+pub use demotion::close_clients_on_demotion;
 pub(crate) use key_mix::KeyMix;
 pub use notifications::notify_clients;
 pub(crate) use output::growing_reply_bytes_max;

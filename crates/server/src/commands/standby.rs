@@ -1,7 +1,8 @@
 //! STANDBY: a standby's calls to its source, and an operator's orders to either.
 
+use futures_util::FutureExt;
 use kvorum_command::{NodeCommand, WireError};
-use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login};
+use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login, try_way_back};
 use kvorum_protocol::Args;
 use kvorum_topology::Login;
 
@@ -11,8 +12,9 @@ use crate::state::Shared;
 pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
-        return match shared.replication.supply.answer(&args[2]).await {
-            Ok(answer) => reply.bulk_pieces(answer.len(), [answer.into()]),
+        let try_way_back = |login, lineage| try_way_back(dial_by_tcp(&shared.config), login, lineage).boxed();
+        return match shared.replication.supply.answer(&args[2], &try_way_back).await {
+            Ok(answer) => reply.bulk(&answer),
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
     }
@@ -36,11 +38,16 @@ async fn order(args: &Args<'_>, shared: &Shared) -> Result<bool, OrderError> {
     let site = Site::new(shared.replication.clone(), &shared.config, dial_by_tcp(&shared.config));
     let is = |at: usize, keyword: &str| args[at].eq_ignore_ascii_case(keyword.as_bytes());
     let login = || parse_login(str::from_utf8(&args[2]).unwrap_or_default());
+    let way_back = || {
+        let back = if args.len() == 2 { site.usual_way_back() } else { Some(login()?) };
+        Ok::<_, OrderError>(back.filter(|back| admits(back, shared)))
+    };
     match args.len() {
-        2 if is(1, "promote") => site.promote(site.usual_way_back().filter(|back| admits(back, shared))).await?,
+        4 if is(1, "promote") && is(2, "force") && is(3, "accept-missing") => site.promote_without_missing().await?,
         3 if is(1, "promote") && is(2, "force") => site.promote_by_force().await?,
         3 if is(1, "promote") && is(2, "cancel") => site.cancel_promotion().await?,
-        3 if is(1, "promote") => site.promote(Some(login()?).filter(|back| admits(back, shared))).await?,
+        2 | 3 if is(1, "promote") => site.promote(way_back()?).await?,
+        2 | 3 if is(1, "check") => site.check_way_back(way_back()?).await?,
         3 if is(1, "follow") => site.change_login(login()?).await?,
         4 if is(1, "follow") && is(3, "discard") => site.follow_anew(login()?).await?,
         2 if is(1, "forget") => site.forget_standby().await?,

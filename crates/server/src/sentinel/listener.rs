@@ -50,6 +50,7 @@ impl SentinelListener {
         let refusals = Arc::new(Semaphore::new(REFUSAL_COUNT_MAX));
         if self.shared.config.is_proxy {
             sender.send_replace(Some(monitor::proxy_view(&self.shared)));
+            others.start(monitor::keep_proxy_view(self.shared.clone(), sender));
         } else {
             others.start(monitor::keep_view(self.shared.clone(), sender));
         }

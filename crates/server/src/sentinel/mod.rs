@@ -16,6 +16,9 @@
 //! If the leader has no Sentinel port, or has another master name, a node that has both is named instead. A proxy names
 //! only itself and keeps its connections while it is cut off; servers never name or list a proxy. No client of either
 //! port can publish to this port's subscribers.
+//!
+//! A cluster that refuses writes names no master, so that a client which lists both regions finds the other. A standby
+//! lists its nodes as replicas instead.
 
 mod connection;
 mod directory;

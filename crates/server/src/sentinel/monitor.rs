@@ -12,7 +12,7 @@ use kvorum_config::HostPort;
 use kvorum_control::replication::Replication;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{Address, NodeId};
+use kvorum_topology::{Address, NodeId, Role, RoleName};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -33,7 +33,20 @@ const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 pub fn proxy_view(shared: &Shared) -> View {
     let HostPort { host, port } = shared.config.announce();
     let master = Instance { node: shared.replication.replicas.node(), address: Address { host, port }, is_up: true };
-    View { master, epoch: 0, sentinels: Vec::new() }
+    View { role: role(shared), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new() }
+}
+
+/// Runs on a proxy until aborted.
+pub async fn keep_proxy_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) {
+    let mut topologies = shared.replication.replicas.newest_topologies();
+    loop {
+        let view = Some(proxy_view(&shared));
+        if *views.borrow() != view {
+            views.send_replace(view);
+        }
+        // The sender lives as long as `shared`.
+        let _ = topologies.changed().await;
+    }
 }
 
 /// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
@@ -49,7 +62,7 @@ pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) 
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
         may_have_clients |= cut_off_since.is_none();
         let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
-        let view = current_view(replication, &directory, &reached).filter(|_| answers);
+        let view = current_view(&shared, &directory, &reached).filter(|_| answers);
         if *views.borrow() != view {
             views.send_replace(view);
         }
@@ -77,7 +90,8 @@ fn groups(replication: &Replication) -> Vec<GroupNodes> {
 }
 
 /// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
-fn current_view(replication: &Replication, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
+fn current_view(shared: &Shared, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
+    let replication = &shared.replication;
     let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let sentinel = |(node, port)| {
         let address = Address { host: topology.node(node)?.host.clone(), port };
@@ -88,6 +102,22 @@ fn current_view(replication: &Replication, directory: &Directory, reached: &BTre
     let live =
         sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([replication.replicas.node()]);
     let node = live.min_by_key(|node| (leader.is_none_or(|leader| leader.node != *node), *node))?;
-    let master = Instance { node, address: topology.node(node)?.address(), is_up: true };
-    Some(View { master, epoch: leader.map_or(0, |leader| leader.term), sentinels })
+    let instance = |(node, is_up)| Some(Instance { node, address: topology.node(node)?.address(), is_up });
+    let others = sentinels.iter().map(|other| (other.node, other.is_up));
+    let nodes = [(replication.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
+    let epoch = leader.map_or(0, |leader| leader.term);
+    Some(View { role: role(shared), master: instance((node, true))?, nodes, epoch, sentinels })
+}
+
+/// The role that clients are told.
+fn role(shared: &Shared) -> RoleName {
+    let topology = shared.replication.replicas.newest_topology();
+    match topology.pairing().role {
+        _ if shared.config.sentinel_standby_as_master => RoleName::Primary,
+        // The cluster is being founded as a standby.
+        Role::Primary if topology.pairing().version == 0 && !shared.config.standby_of.0.is_empty() => RoleName::Standby,
+        Role::Primary => RoleName::Primary,
+        Role::Sealed(_) => RoleName::Sealed,
+        Role::Standby(_) => RoleName::Standby,
+    }
 }

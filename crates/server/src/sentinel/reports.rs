@@ -14,7 +14,7 @@ const HELP: &[&str] = &[
     "MASTER <name>, MASTERS: that node as a record, or as a list of one record.",
     "GET-PRIMARY-ADDR-BY-NAME <name>, PRIMARY <name>, PRIMARIES: other names for those three.",
     "SENTINELS <name>: the Sentinel ports of the other nodes.",
-    "REPLICAS <name>, SLAVES <name>: an empty list, because every node accepts writes.",
+    "REPLICAS <name>, SLAVES <name>: the nodes of a standby, which names no master; otherwise an empty list.",
     "CKQUORUM <name>: OK, because a server without a quorum does not answer.",
     "MYID: the id of this node.",
 ];
@@ -23,7 +23,9 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
     let name = &shared.config.sentinel_name;
     let is_known = args.get(2) == Some(name.as_bytes());
     match (args[1].to_ascii_lowercase().as_slice(), args.len()) {
-        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) if !is_known => reply.null_array(),
+        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) if !is_known || !view.names_master() => {
+            reply.null_array()
+        }
         (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) => {
             reply.array(2);
             reply.bulk(view.master.address.host.as_bytes());
@@ -32,13 +34,20 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
         (b"master" | b"primary" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
             reply.error(&SentinelError::UnknownName.to_string());
         }
+        (b"master" | b"primary", 3) if !view.names_master() => reply.error(&SentinelError::UnknownName.to_string()),
         (b"master" | b"primary", 3) => master_record(name, view, reply),
+        (b"masters" | b"primaries", 2) if !view.names_master() => reply.array(0),
         (b"masters" | b"primaries", 2) => {
             reply.array(1);
             master_record(name, view, reply);
         }
-        // § Every node's ROLE is `master`, and some clients fail when a listed replica says so.
-        (b"replicas" | b"slaves", 3) => reply.array(0),
+        (b"replicas" | b"slaves", 3) => {
+            reply.array(view.replicas().len());
+            for replica in view.replicas() {
+                let flags = if replica.is_up { "slave" } else { "s_down,slave,disconnected" };
+                record(&replica.address.to_string(), replica, &[("flags", flags), ("role-reported", "slave")], reply);
+            }
+        }
         (b"sentinels", 3) => {
             reply.array(view.sentinels.len());
             for other in &view.sentinels {
@@ -76,12 +85,11 @@ pub fn info(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
         shared.config.sentinel_port,
         Boottime::now().saturating_since(shared.started.0).as_secs()
     );
-    let sentinel = format!(
-        "sentinel_masters:1\r\nsentinel_tilt:0\r\nmaster0:name={},status=ok,address={},slaves=0,sentinels={}",
-        shared.config.sentinel_name,
-        view.master.address,
-        view.sentinels.len() + 1
-    );
+    let mut sentinel = format!("sentinel_masters:{}\r\nsentinel_tilt:0", u8::from(view.names_master()));
+    if view.names_master() {
+        let (name, address, count) = (&shared.config.sentinel_name, &view.master.address, view.sentinels.len() + 1);
+        sentinel += &format!("\r\nmaster0:name={name},status=ok,address={address},slaves=0,sentinels={count}");
+    }
     let is_named = |section: &str| args.behind(1).iter().any(|word| word.eq_ignore_ascii_case(section.as_bytes()));
     let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
     let sections = [("Server", server), ("Sentinel", sentinel)];

@@ -5,12 +5,15 @@
 
 use std::net::IpAddr;
 
-use kvorum_topology::{Address, NodeId};
+use kvorum_topology::{Address, NodeId, RoleName};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// The node that clients are sent to, with its client port.
+    pub role: RoleName,
+    /// The node that clients are sent to while the cluster is a primary, with its client port.
     pub master: Instance,
+    /// This node and those of `sentinels`, with their client ports.
+    pub nodes: Vec<Instance>,
     /// The Raft term of the leader from which `master` was derived.
     pub epoch: u64,
     /// The other nodes that answer for the same name, with their Sentinel ports.
@@ -30,9 +33,18 @@ pub struct Event {
 }
 
 impl View {
+    pub fn names_master(&self) -> bool {
+        self.role == RoleName::Primary
+    }
+
+    /// § Only a standby lists any. A primary's nodes say `master` to ROLE, and some clients fail when a replica does.
+    pub fn replicas(&self) -> &[Instance] {
+        if self.role == RoleName::Standby { &self.nodes } else { &[] }
+    }
+
     /// Replaces loopback hosts, which a client on another machine cannot use, by the address that the client reached.
     pub fn reached_at(mut self, reached: IpAddr) -> Self {
-        for Instance { address, .. } in self.sentinels.iter_mut().chain([&mut self.master]) {
+        for Instance { address, .. } in self.sentinels.iter_mut().chain(&mut self.nodes).chain([&mut self.master]) {
             if !reached.is_loopback() && address.host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
                 address.host = reached.to_string();
             }
@@ -43,7 +55,8 @@ impl View {
     pub fn events_since(&self, before: &Self, name: &str) -> Vec<Event> {
         let words = |instance: &Instance| format!("{} {}", instance.address.host, instance.address.port);
         let (old, new, mut events) = (words(&before.master), words(&self.master), Vec::new());
-        if old != new {
+        // § Some clients listen to all Sentinels and obey any of them, so a standby must not announce its leaders.
+        if self.names_master() && (old != new || !before.names_master()) {
             events.push(Event { channel: "+switch-master", text: format!("{name} {old} {new}") });
             // node-redis does not subscribe to `+switch-master`, but asks again after this event.
             let text = format!("slave {} {old} @ {name} {new}", before.master.address);

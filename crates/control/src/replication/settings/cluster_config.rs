@@ -68,6 +68,7 @@ pub struct ClusterSettings {
     pub links: Mutex<SortedMap<u64, LinkReport>>,
     /// The same for a standby's links.
     pub link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
+    pub(super) standby_lag: Mutex<Option<super::standby_lag::KnownLag>>,
 }
 
 impl ClusterSettings {
@@ -86,6 +87,7 @@ impl ClusterSettings {
             stream_inbox: StreamInbox::default(),
             links: Mutex::default(),
             link_notes: Mutex::default(),
+            standby_lag: Mutex::default(),
         }
     }
 

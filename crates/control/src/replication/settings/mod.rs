@@ -6,6 +6,7 @@ mod indexes;
 mod key_rollout;
 mod libraries;
 mod pairing;
+mod standby_lag;
 mod stream_calls;
 mod stream_status;
 mod streams;

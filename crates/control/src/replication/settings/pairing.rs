@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kvorum_group::Group;
+use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_topology::{
     FollowStatus, GroupId, LinkState, LinkStatus, MetaOp, PairStatus, Pairing, Promotion, PromotionStep, Role,
-    RoleName, StandbyStatus, Task, Topology,
+    RoleName, SettingDifference, StandbyStatus, Task, Topology,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::replication::failure::Failure;
 use crate::replication::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::replication::settings::cluster_config::ClusterSettings;
+use crate::replication::trailers::decode_with_trailer;
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 const NO_LEADER: &str = "a group of this standby has no leader that answers";
@@ -28,9 +30,9 @@ pub struct LinkNote {
     pub complete_at: Option<Timestamp>,
 }
 
-/// The answer to [`Ask::PairReport`] is a list of these.
+/// The answer to [`Ask::PairReport`] is a list of these, and then a list of their trailers.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(in crate::replication) struct PairReport {
+struct PairReport {
     group: GroupId,
     generation: u64,
     note: LinkNote,
@@ -40,6 +42,18 @@ pub(in crate::replication) struct PairReport {
     source_groups: usize,
     key_count: u64,
     reached: Option<Promotion>,
+    #[serde(skip)]
+    trailer: ReportTrailer,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct ReportTrailer {
+    missing_slots: SlotSet,
+    emptied_slots: SlotSet,
+    /// The memory of the group's keys.
+    held_bytes: u64,
+    /// What the node knows as a source.
+    standby_lag_ms: Option<u64>,
 }
 
 impl ClusterSettings {
@@ -82,11 +96,19 @@ impl ClusterSettings {
                 Task::Lift => PromotionStep::Cancelling,
                 Task::GiveWay(_) => PromotionStep::TurningSource,
             }),
+            standby_lag_ms: reports.iter().map(|report| report.trailer.standby_lag_ms).max().flatten(),
+            emptied_slots: united(&reports, &|trailer| trailer.emptied_slots),
+            differing_settings: self.differing_settings(&topology),
             trouble: reports
                 .into_iter()
                 .find(|report| report.group == GroupId::META)
                 .and_then(|meta| meta.note.trouble),
         })
+    }
+
+    /// The memory of each group that has a leader which answers.
+    pub(crate) async fn held_bytes(&self, topology: &Topology) -> Vec<(GroupId, u64)> {
+        self.pair_reports(topology).await.iter().map(|report| (report.group, report.trailer.held_bytes)).collect()
     }
 
     /// Whether every group has applied the source's seals for this promotion.
@@ -110,7 +132,21 @@ impl ClusterSettings {
         as_replica(self.replicas.newest_topology().pairing(), &self.own_pair_reports())
     }
 
-    pub(in crate::replication) fn own_pair_reports(&self) -> Vec<PairReport> {
+    pub(in crate::replication) fn encoded_pair_reports(&self) -> Vec<u8> {
+        let reports = self.own_pair_reports();
+        let trailers: Vec<_> = reports.iter().map(|report| report.trailer).collect();
+        postcard::to_stdvec(&(reports, trailers)).expect("numbers and texts encode")
+    }
+
+    fn differing_settings(&self, topology: &Topology) -> Vec<SettingDifference> {
+        let difference = |(name, here): (String, String)| {
+            let at_source = topology.source_settings().get(&name).filter(|theirs| **theirs != here)?.clone();
+            Some(SettingDifference { name, here, at_source })
+        };
+        self.replicas.parameters().cluster_values().into_iter().filter_map(difference).collect()
+    }
+
+    fn own_pair_reports(&self) -> Vec<PairReport> {
         let (topology, notes) = (self.replicas.newest_topology(), self.link_notes.lock().clone());
         let report = |group: &Group| {
             let (pair, note) = (group.pair(), notes.get(&group.id()).cloned().unwrap_or_default());
@@ -130,6 +166,12 @@ impl ClusterSettings {
                 source_groups: pair.tracks.len(),
                 key_count: group.keyspace().counters().keys,
                 reached: topology.pairing().open_promotion().filter(|promotion| pair.has_reached(*promotion)),
+                trailer: ReportTrailer {
+                    missing_slots: pair.missing_slots(),
+                    emptied_slots: pair.trailer.emptied_slots,
+                    held_bytes: group.all_slot_bytes(),
+                    standby_lag_ms: self.standby_lag_ms(),
+                },
             }
         };
         let is_reported =
@@ -155,9 +197,11 @@ impl ClusterSettings {
         let answers =
             join_all(leaders.into_iter().map(|node| self.peers.ask(node, Ask::PairReport, &[], WAIT_MAX))).await;
         let mut reports = self.own_pair_reports();
-        reports.extend(
-            answers.iter().flatten().flat_map(|answer| postcard::from_bytes::<Vec<_>>(answer).unwrap_or_default()),
-        );
+        for answer in answers.iter().flatten() {
+            let (theirs, trailers): (Vec<PairReport>, Vec<_>) = decode_with_trailer(answer).unwrap_or_default();
+            let trailers = trailers.into_iter().chain(std::iter::repeat(ReportTrailer::default()));
+            reports.extend(theirs.into_iter().zip(trailers).map(|(report, trailer)| PairReport { trailer, ..report }));
+        }
         reports.sort_unstable_by_key(|report| (report.group, std::cmp::Reverse(report.generation)));
         reports.dedup_by_key(|report| report.group);
         reports
@@ -170,6 +214,12 @@ fn covers(topology: &Topology, reports: &[PairReport], holds: &dyn Fn(&PairRepor
     topology.groups_in_use().all(|group| reports.iter().any(|report| report.group == group && counts(report)))
 }
 
+/// Some slots of all groups, as ranges.
+fn united(reports: &[PairReport], slots_of: &dyn Fn(&ReportTrailer) -> SlotSet) -> String {
+    let others = reports.iter().fold(SlotSet::ALL, |others, report| others.without(&slots_of(&report.trailer)));
+    SlotSet::ALL.without(&others).to_string()
+}
+
 fn worst_link(pairing: &Pairing, reports: &[PairReport]) -> Option<StandbyStatus> {
     let groups = || reports.iter().filter(|report| report.group != GroupId::META);
     let worst_first = [LinkState::Stopped, LinkState::Sync, LinkState::Connecting, LinkState::Connected];
@@ -179,6 +229,7 @@ fn worst_link(pairing: &Pairing, reports: &[PairReport]) -> Option<StandbyStatus
         state: notes().next().map_or(LinkState::Connected, |report| report.note.state),
         lag_ms: groups().map(|report| report.lag_ms).max().unwrap_or(0),
         is_whole: groups().all(|report| report.is_whole),
+        missing_slots: united(reports, &|trailer| trailer.missing_slots),
         copied_slots: groups().map(|report| report.copied_slots).sum(),
         source_groups: groups().map(|report| report.source_groups).max().unwrap_or(0),
         trouble: notes().find_map(|report| report.note.trouble.clone()),

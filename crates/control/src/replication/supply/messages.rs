@@ -1,14 +1,18 @@
 //! What a standby and its source tell each other, as the argument and the reply of `STANDBY CALL`.
 //!
 //! Each is postcard behind its CRC-32. A request begins with the standby's feature level, so that a later release can
-//! refuse it before it reads the rest.
+//! refuse it before it reads the rest. Both end with a trailer (`trailers.rs`).
 
 use bytes::Bytes;
-use kvorum_group::{CopyHead, LogPlace, SupplyError, Track};
-use kvorum_protocol::slot::SlotSet;
-use kvorum_topology::{ClusterId, Counterpart, Definitions, GroupId, KeyHashing, Lineage, NodeId, Promotion};
-use serde::de::DeserializeOwned;
+use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_topology::{
+    ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
+    STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL,
+};
 use serde::{Deserialize, Serialize};
+
+use crate::replication::trailers::decode_with_trailer;
 
 /// Above the largest budget, and above the definitions or the tracks of all groups.
 pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -19,6 +23,16 @@ pub(crate) struct Request {
     /// `None` only for the first `Hello`.
     pub expected: Option<Lineage>,
     pub call: Call,
+    #[serde(skip)]
+    pub trailer: RequestTrailer,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct RequestTrailer {
+    /// For `Groups`. A group answers only if its log has the anchor.
+    pub anchors: Vec<(GroupId, Anchor)>,
+    /// The standby's lag, which it reports once a second.
+    pub lag_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -39,6 +53,8 @@ pub(crate) enum Call {
     Seal(Promotion),
     Lift(Promotion),
     GiveWay(Promotion, Counterpart),
+    /// Has the source try to reach the standby, which has this lineage, as it would after a promotion.
+    TryWayBack(Login, Lineage),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -48,6 +64,7 @@ pub(crate) enum GroupCall {
     Origin,
     Entries(LogPlace),
     Copy,
+    Sizes,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,6 +82,20 @@ pub struct Answer {
     pub hashing: Option<KeyHashing>,
     pub definitions: Option<Box<Definitions>>,
     pub pieces: Vec<Result<Piece, SupplyError>>,
+    #[serde(skip)]
+    pub trailer: AnswerTrailer,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct AnswerTrailer {
+    /// The source's feature level. See [`Answer::level`].
+    pub(super) level: u16,
+    /// One for each piece.
+    pub(super) anchors: Vec<Option<Anchor>>,
+    /// The cluster-wide settings, for `Definitions`.
+    pub settings: Option<ConfigValues>,
+    /// Why `TryWayBack` has failed.
+    pub way_back_trouble: Option<String>,
 }
 
 /// The beginning, or a further part, of a replica's answer.
@@ -73,14 +104,23 @@ pub struct Piece {
     pub label: Label,
     pub bytes: Bytes,
     pub rest: Option<Rest>,
+    /// Covers all that the replica's answer depends on. It travels in the trailer.
+    #[serde(skip)]
+    pub anchor: Option<Anchor>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Label {
     Track(Track),
-    Entries { commit_index: Option<u64>, is_cut: bool, total_bytes: usize },
+    Entries {
+        commit_index: Option<u64>,
+        is_cut: bool,
+        total_bytes: usize,
+    },
     Copy(CopyHead),
     Continued,
+    /// The memory of each slot that the group serves.
+    Sizes(Vec<(Slot, u64)>),
 }
 
 /// Names what a node holds for the next `Fetch`. § It counts once, so a lost piece ends the transfer.
@@ -120,14 +160,38 @@ pub enum SourceRefusal {
 
 impl Request {
     pub fn encode(&self) -> Vec<u8> {
-        encode(self, 0)
+        encode(&(self, &self.trailer), 0)
     }
 
     pub(super) fn decode(bytes: &[u8], own: u16) -> Result<Self, SourceRefusal> {
-        match decode(bytes) {
-            Some(theirs) if theirs < own => Err(SourceRefusal::OlderStandby { own, theirs }),
-            Some(_) | None => decode(bytes).ok_or(SourceRefusal::Damaged),
+        let message = verified(bytes).ok_or(SourceRefusal::Damaged)?;
+        if let Some(theirs) = postcard::from_bytes(message).ok().filter(|theirs| *theirs < own) {
+            return Err(SourceRefusal::OlderStandby { own, theirs });
         }
+        let (request, trailer) = decode_with_trailer(message).ok_or(SourceRefusal::Damaged)?;
+        Ok(Self { trailer, ..request })
+    }
+}
+
+impl Call {
+    /// The level that the source must have.
+    pub(super) fn level(&self) -> u16 {
+        if let Self::Groups { calls, .. } = self {
+            return calls.iter().map(|(_, call)| call.level()).fold(STANDBY_LEVEL, u16::max);
+        }
+        if matches!(self, Self::TryWayBack(..)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
+}
+
+impl GroupCall {
+    fn level(self) -> u16 {
+        if matches!(self, Self::Sizes) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
+}
+
+impl Label {
+    pub(super) fn level(&self) -> u16 {
+        if matches!(self, Self::Sizes(_)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
     }
 }
 
@@ -137,12 +201,21 @@ impl Answer {
         self.groups.len() == 1 && self.hashing.as_ref().is_none_or(|hashing| hashing.spread.is_empty())
     }
 
+    /// The source's feature level. A node of release 0.5 does not send it.
+    pub(crate) fn level(&self) -> u16 {
+        self.trailer.level.max(STANDBY_LEVEL)
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
-        encode(self, self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
+        encode(&(self, &self.trailer), self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        decode(bytes)
+        let (mut answer, trailer): (Self, AnswerTrailer) = decode_with_trailer(verified(bytes)?)?;
+        for (piece, anchor) in answer.pieces.iter_mut().zip(&trailer.anchors) {
+            piece.iter_mut().for_each(|piece| piece.anchor = *anchor);
+        }
+        Some(Self { trailer, ..answer })
     }
 }
 
@@ -155,7 +228,8 @@ fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
     bytes
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+/// The message behind the checksum, if that is right.
+fn verified(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, message) = bytes.split_first_chunk()?;
-    (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then(|| postcard::from_bytes(message).ok())?
+    (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then_some(message)
 }

@@ -5,5 +5,7 @@ mod messages;
 mod parcels;
 mod relay;
 
-pub(crate) use messages::{ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, Rest};
+pub(crate) use messages::{
+    ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, RequestTrailer, Rest, SourceRefusal,
+};
 pub(super) use parcels::Supply;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_group::{Extract, SlotImage, SupplyError};
+use kvorum_group::{Anchor, Extract, SlotImage, SupplyError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::blocking;
 use kvorum_runtime::collections::SortedMap;
@@ -24,6 +24,7 @@ use crate::replication::peers::Peers;
 use crate::replication::replicas::Replicas;
 use crate::replication::routes::Routes;
 use crate::replication::settings::ClusterSettings;
+use crate::replication::trailers::decode_with_trailer;
 
 /// Leaves room for the label in one answer to a peer.
 const PIECE_BYTES_MAX: usize = 224 << 10;
@@ -42,7 +43,7 @@ pub struct Supply {
     parked: Notify,
 }
 
-/// The body of `Ask::Supply`.
+/// The body of `Ask::Supply`. Its trailer is the standby's anchor, and that of the answer is the piece's anchor.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Order {
     Begin { group: GroupId, call: GroupCall, slots: SlotSet, bytes_max: usize },
@@ -92,20 +93,30 @@ impl Supply {
         }
     }
 
-    pub(in crate::replication) async fn answer_peer(&self, body: &[u8]) -> Result<Piece, SupplyError> {
-        self.fill(postcard::from_bytes(body).map_err(|_| SupplyError::Unavailable)?).await
+    pub(in crate::replication) async fn answer_peer(
+        &self,
+        body: &[u8],
+    ) -> (Result<Piece, SupplyError>, Option<Anchor>) {
+        let Some((order, known)) = decode_with_trailer(body) else { return (Err(SupplyError::Unavailable), None) };
+        let piece = self.fill(order, known).await;
+        let anchor = piece.as_ref().ok().and_then(|piece| piece.anchor);
+        (piece, anchor)
     }
 
-    pub(super) async fn fill(&self, order: Order) -> Result<Piece, SupplyError> {
-        let (label, mut parcel, bytes_max) = match order {
+    /// `known` is the standby's anchor in the group.
+    pub(super) async fn fill(&self, order: Order, known: Option<Anchor>) -> Result<Piece, SupplyError> {
+        let ((label, mut parcel, anchor), bytes_max) = match order {
             Order::Begin { group, call, slots, bytes_max } => {
-                let (label, parcel) = self.begin(group, call, slots, bytes_max.min(self.budget_bytes())).await?;
-                (label, parcel, bytes_max)
+                (self.begin(group, (call, known), slots, bytes_max.min(self.budget_bytes())).await?, bytes_max)
             }
             Order::Continue { id, bytes_max } => {
-                (Label::Continued, self.parcels.lock().remove(&id).ok_or(SupplyError::Dropped)?.0, bytes_max)
+                let (parcel, _) = self.parcels.lock().remove(&id).ok_or(SupplyError::Dropped)?;
+                ((Label::Continued, parcel, None), bytes_max)
             }
         };
+        if label.level() > self.replicas.level() {
+            return Err(SupplyError::Unavailable);
+        }
         if let Some(mut image) = parcel.image.take_if(|_| parcel.parts.is_empty()) {
             let encode = move || {
                 let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;
@@ -126,37 +137,52 @@ impl Supply {
             self.parked.notify_one();
             Rest { node: self.replicas.node(), id }
         });
-        Ok(Piece { label, bytes: bytes.freeze(), rest })
+        Ok(Piece { label, bytes: bytes.freeze(), rest, anchor })
     }
 
     async fn begin(
         &self,
         group: GroupId,
-        call: GroupCall,
+        (call, known): (GroupCall, Option<Anchor>),
         slots: SlotSet,
         bytes_max: usize,
-    ) -> Result<(Label, Parcel), SupplyError> {
+    ) -> Result<(Label, Parcel, Option<Anchor>), SupplyError> {
         let group = self.replicas.group(group).ok_or(SupplyError::Unavailable)?;
         if !self.has_room_for(call) {
             return Err(SupplyError::Memory);
+        } else if let Some(known) = known {
+            group.check_anchor(known).await?;
         }
         let empty =
             Parcel { parts: VecDeque::new(), image: None, grant: Grant::new(self.replicas.ledger(), Part::Transfers) };
         Ok(match call {
-            GroupCall::Present => (Label::Track(group.present_track().await?), empty),
+            GroupCall::Present => {
+                (Label::Track(group.present_track().await?), empty, group.anchor_up_to(u64::MAX).await)
+            }
             GroupCall::Origin => {
                 // This fails until the group has logged its promotion. A younger group is followed from its start.
                 group.present_track().await?;
-                (Label::Track(group.pair().origin.clone().unwrap_or_default()), empty)
+                (Label::Track(group.pair().origin.clone().unwrap_or_default()), empty, None)
             }
             GroupCall::Entries(after) => {
-                let Extract { parts, commit_index, is_cut, grant } = group.extract(after, slots, bytes_max).await?;
+                let Extract { parts, commit_index, is_cut, mut anchor, grant } =
+                    group.extract(after, slots, bytes_max).await?;
+                if anchor.or(known).is_none() {
+                    anchor = group.anchor_up_to(after.index).await;
+                }
                 let total_bytes = parts.iter().map(Bytes::len).sum();
-                (Label::Entries { commit_index, is_cut, total_bytes }, Parcel { parts, image: None, grant })
+                (Label::Entries { commit_index, is_cut, total_bytes }, Parcel { parts, image: None, grant }, anchor)
             }
             GroupCall::Copy => {
                 let (head, image) = group.take_slot_image(slots).await.ok_or(SupplyError::Unavailable)?;
-                (Label::Copy(head), Parcel { image: Some(Box::new(image)), ..empty })
+                (
+                    Label::Copy(head),
+                    Parcel { image: Some(Box::new(image)), ..empty },
+                    group.anchor_up_to(u64::MAX).await,
+                )
+            }
+            GroupCall::Sizes => {
+                (Label::Sizes(group.served_slot_sizes().await.ok_or(SupplyError::Unavailable)?), empty, None)
             }
         })
     }

@@ -1,0 +1,127 @@
+//! Polls the source for entries and puts them into the backlog, whatever the link is doing meanwhile.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use kvorum_group::{ExtractedEntry, LogPlace};
+use kvorum_protocol::slot::SlotSet;
+use kvorum_raft::batch::BATCH_BYTES_MAX;
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_topology::GroupId;
+use tokio::time::Instant;
+
+use super::backlog::{Backlog, Fetched, Poll};
+use super::error::LinkError;
+use super::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
+use super::source::{Site, Source};
+use crate::replication::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
+
+/// Each poll costs the source a message per group, however little it brings.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(70);
+/// While a promotion keeps the source's clients waiting, and while the backlog is full.
+const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A full backlog still learns this often whether the source has purged the next entries.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Fetcher<'a> {
+    pub site: &'a Site,
+    pub source: Source,
+    pub backlog: &'a Backlog,
+    /// Those of the link's group.
+    pub slots: SlotSet,
+}
+
+impl Fetcher<'_> {
+    pub async fn run(mut self) -> Infallible {
+        let (mut retry_pause, mut next_probe) = (RETRY_PAUSE_MIN, Instant::now());
+        loop {
+            let bytes_max = self.backlog.poll_bytes_max();
+            let is_full = !self.backlog.make_room(bytes_max).await;
+            let began = Instant::now();
+            let is_probe = began >= next_probe;
+            let cursors = self.backlog.cursors(&|has_unplanned| !is_full || !has_unplanned || is_probe);
+            if cursors.is_empty() {
+                tokio::time::sleep(if is_full { SHORT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+                continue;
+            } else if is_probe {
+                next_probe = began + PROBE_INTERVAL;
+            }
+            match Box::pin(self.poll(&cursors, bytes_max)).await {
+                Ok((poll, pause)) => {
+                    self.backlog.add(Poll { is_full, ..poll });
+                    retry_pause = RETRY_PAUSE_MIN;
+                    tokio::time::sleep_until(began + pause).await;
+                }
+                Err(error) => {
+                    self.backlog.fail(error);
+                    self.site.pause(retry_pause).await;
+                    retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause);
+                }
+            }
+        }
+    }
+
+    /// Also returns the time from the beginning of this poll to that of the next.
+    async fn poll(&mut self, cursors: &[(GroupId, LogPlace)], bytes_max: usize) -> Result<(Poll, Duration), LinkError> {
+        let calls = cursors.iter().map(|(group, place)| (*group, GroupCall::Entries(*place))).collect();
+        let (trailer, asked_at) =
+            (RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None }, Timestamp::wall_now());
+        let answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
+        let (groups, next_group) = (answer.groups, answer.next_group);
+        let mut poll = Poll { asked_at, groups, next_group, is_full: false, pieces: Vec::new() };
+        let mut grant = Grant::new(self.site.replication.replicas.ledger(), Part::Transfers);
+        let (mut has_large, mut is_hurried) = (false, false);
+        for (&(group, after), piece) in cursors.iter().zip(answer.pieces) {
+            let (commit_index, is_cut, total_bytes, mut bytes, mut rest, anchor) = match piece {
+                Ok(Piece { label: Label::Entries { commit_index, is_cut, total_bytes }, bytes, rest, anchor }) => {
+                    (commit_index, is_cut, total_bytes, Vec::from(bytes), rest, anchor)
+                }
+                Ok(_) => return Err(LinkError::Damaged),
+                Err(failure) => {
+                    poll.pieces.push((group, after, Err(failure)));
+                    continue;
+                }
+            };
+            // The extract, and the batches that will be made of it.
+            let held_bytes = grant.bytes().saturating_add((total_bytes as u64).saturating_mul(2));
+            if is_large(total_bytes, bytes_max) && !grant.try_resize(held_bytes) {
+                if !has_large {
+                    return Err(Delay::Memory.into());
+                }
+                continue;
+            }
+            bytes.reserve_exact(total_bytes.saturating_sub(bytes.len()));
+            while let Some(next) = rest.filter(|_| bytes.len() <= total_bytes) {
+                let piece = self.source.fetch(next).await?;
+                bytes.extend_from_slice(&piece.bytes);
+                rest = piece.rest;
+            }
+            grant.record(grant.settled_bytes() + bytes.len() as u64);
+            has_large |= bytes.len() > bytes_max;
+            // A busy source with its log in memory may keep little more than one poll's worth.
+            is_hurried |= is_cut || total_bytes > bytes_max / 4 / cursors.len();
+            let end = end_of(&bytes, after).ok_or(LinkError::Damaged)?;
+            poll.pieces.push((group, after, Ok(Fetched { bytes, end, anchor, commit_index, is_cut })));
+        }
+        let pause = match answer.seal.or(self.site.topology().pairing().open_promotion()) {
+            _ if is_hurried => Duration::ZERO,
+            Some(_) => SHORT_POLL_INTERVAL,
+            None => POLL_INTERVAL,
+        };
+        Ok((poll, pause))
+    }
+}
+
+/// Whether an extract exceeds the size of a poll by so much that it needs memory of its own.
+pub(super) fn is_large(extract_bytes: usize, bytes_max: usize) -> bool {
+    extract_bytes > 2 * bytes_max + BATCH_BYTES_MAX
+}
+
+/// The place of the extract's last entry. `None` unless its entries are whole, and in order behind `after`.
+fn end_of(mut extract: &[u8], mut after: LogPlace) -> Option<LogPlace> {
+    while !extract.is_empty() {
+        after = ExtractedEntry::take(&mut extract).filter(|entry| entry.place.index > after.index)?.place;
+    }
+    Some(after)
+}

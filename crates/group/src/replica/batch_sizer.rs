@@ -1,0 +1,75 @@
+//! Keeps a standby's batches within the memory of its nodes.
+//!
+//! The length of an op says little about its memory: a short APPEND fetches a whole cold string. So a batch ends where
+//! the quick bounds of its ops would exceed a part of the credit.
+
+use std::sync::Arc;
+
+use kvorum_command::{Forecast, Outline, Peak};
+use kvorum_runtime::ledger::{Grant, Part};
+
+use crate::credit::needed_bytes;
+use crate::replica::handle::Group;
+
+/// Every node's working room covers a batch that needs this much.
+const NEEDED_BYTES_MIN: u64 = 2 << 20;
+
+/// Sums up the ops of one batch after the other.
+pub struct BatchSizer {
+    group: Arc<Group>,
+    forecast: Forecast,
+    peak: Peak,
+    needed_bytes_max: u64,
+    /// The length of a batch's ops should not exceed this.
+    pub logged_bytes_max: usize,
+}
+
+/// While this lives, the group's nodes spill strings and drop spare log to make room for a batch that waits.
+pub struct BatchWant {
+    group: Arc<Group>,
+    _local: Grant,
+}
+
+impl BatchSizer {
+    pub fn new(group: &Arc<Group>) -> Self {
+        let credit_bytes = group.memory.room(group.id()).credit_bytes();
+        Self {
+            group: group.clone(),
+            forecast: Forecast::new(group.state.present_level(), []),
+            peak: Peak::default(),
+            needed_bytes_max: (credit_bytes / 2).max(NEEDED_BYTES_MIN),
+            logged_bytes_max: (credit_bytes / 32).clamp(16 << 10, 256 << 10) as usize,
+        }
+    }
+
+    /// Adds the op. False if the batch then needs too much.
+    pub fn add(&mut self, op: Outline<'_>) -> bool {
+        self.peak = self.peak.then(self.forecast.add(op, self.group.keyspace()));
+        needed_bytes(self.peak) <= self.needed_bytes_max
+    }
+}
+
+impl BatchWant {
+    /// For the ops of a batch that cannot be divided any further.
+    pub fn new(group: &Arc<Group>, ops: &[u8]) -> Self {
+        let (memory, mut sizer) = (&group.memory, BatchSizer::new(group));
+        sizer.forecast.count_all_words();
+        for op in Outline::all(ops) {
+            sizer.add(op);
+        }
+        let bytes = needed_bytes(sizer.peak).min(memory.room(group.id()).hoped_bytes());
+        let mut local = Grant::new(&memory.ledger, Part::Writes);
+        local.evict_for(bytes);
+        memory.credit.want(group.id(), bytes);
+        memory.refresh();
+        memory.report_due.notify_one();
+        Self { group: group.clone(), _local: local }
+    }
+}
+
+impl Drop for BatchWant {
+    fn drop(&mut self) {
+        self.group.memory.credit.want(self.group.id(), 0);
+        self.group.memory.report_due.notify_one();
+    }
+}
