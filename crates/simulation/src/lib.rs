@@ -56,6 +56,7 @@ mod silent_leader;
 mod slow_disks;
 mod split_clients;
 mod spread_scripts;
+mod standby_copy_scripts;
 mod standby_scripts;
 mod total;
 mod whole;

@@ -28,6 +28,7 @@ use crate::shortage_scripts::MEMORY_SHORTAGE;
 use crate::silent_leader::SILENT_LEADER;
 use crate::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 use crate::spread_scripts::{HOME_BANK, REFUSED_PARTS, SPLIT_TRANSACTIONS};
+use crate::standby_copy_scripts::{STANDBY_FIRST_COPIES, STANDBY_LATER_COPIES};
 use crate::standby_scripts::{
     STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
     STANDBY_TAKE_OVER,
@@ -253,4 +254,14 @@ fn with_spread_home_keys_stay_atomic_and_split_transactions_report_what_happened
 fn every_script_has_a_name_of_its_own() {
     let names: BTreeSet<&str> = SCRIPTS.iter().map(|scenario| scenario.name).collect();
     assert!(names.len() == SCRIPTS.len() && !names.contains(DRAWN), "{names:?}");
+}
+
+/// Each run goes through all the steps of a copy, so one seed is enough.
+#[test]
+#[ignore = "long"]
+fn a_standby_that_loses_its_source_during_a_copy_has_whole_slots_or_names_them() {
+    for script in [STANDBY_FIRST_COPIES, STANDBY_LATER_COPIES] {
+        run_seed(1, script.name);
+    }
+    print();
 }

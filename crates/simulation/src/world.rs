@@ -37,7 +37,7 @@ const GROUP_KEYS: usize = 8;
 pub struct World {
     pub now_ms: u64,
     /// Steps fail from here on, so that no run is endless.
-    end_ms: u64,
+    pub end_ms: u64,
     pub chance: Chance,
     pub network: Network,
     pub machines: Vec<Machine>,

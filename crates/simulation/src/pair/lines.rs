@@ -1,7 +1,7 @@
 //! The lines between two clusters. A request waits at its machine's gateway until the next step carries it across.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -19,12 +19,15 @@ const SILENCE_MS_MAX: u64 = 10_000;
 const LATE_MS_MAX: u64 = 1500;
 /// Of so many requests, one is lost, one loses its answer, and one arrives after its caller has given up.
 const FATE_COUNT: u64 = 80;
+/// Nearly all longer answers are pieces of a copy.
+const SHORT_ANSWER_BYTES_MAX: usize = 16 << 10;
 
 /// One machine's way to the other cluster.
 #[derive(Default)]
 pub struct Gateway {
     /// Fails this machine's calls, including those under way.
     pub is_cut: AtomicBool,
+    pub long_answer_count: AtomicU64,
     waiting: Mutex<Vec<Sent>>,
 }
 
@@ -58,7 +61,11 @@ impl Gateway {
             };
             world.machines[node].spawn(async move {
                 sleep(Duration::from_millis(delay_ms)).await;
-                let answer = shared.replication.supply.answer(&request).await;
+                let answer = shared
+                    .replication
+                    .supply
+                    .answer(&request, &|_, _| unreachable!("no script tries the way back"))
+                    .await;
                 sleep(Duration::from_millis(ONE_WAY_MS)).await;
                 if let Some(reply) = reply {
                     drop(reply.send(answer.map_err(|refusal| refusal.to_string())));
@@ -79,7 +86,11 @@ impl Line for SimulatedLine {
                 sleep(Duration::from_millis(1)).await;
                 match awaited.try_recv() {
                     _ if self.gateway.is_cut.load(Ordering::Relaxed) => break,
-                    Ok(answer) => return answer.map_err(|message| LinkError::Refused { address, message }),
+                    Ok(answer) => {
+                        let is_long = answer.as_ref().is_ok_and(|bytes| bytes.len() > SHORT_ANSWER_BYTES_MAX);
+                        self.gateway.long_answer_count.fetch_add(is_long.into(), Ordering::Relaxed);
+                        return answer.map_err(|message| LinkError::Refused { address, message });
+                    }
                     Err(TryRecvError::Closed) => break,
                     Err(TryRecvError::Empty) => (),
                 }

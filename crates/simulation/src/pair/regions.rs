@@ -30,9 +30,11 @@ pub struct Pair<'a> {
 #[derive(Debug, Clone, Copy)]
 pub enum Order {
     Follow,
+    Discard,
     Promote,
     Cancel,
     Force,
+    AcceptMissing,
     SetGroups(u32),
     Status,
 }
@@ -116,6 +118,12 @@ impl Pair<'_> {
         }
     }
 
+    /// Cuts the standby off and stops the writers, ahead of a forced promotion.
+    pub fn lose_source(&mut self) {
+        self.cut_lines(|_| true);
+        (self.is_writing, self.is_paired) = (false, false);
+    }
+
     /// The nodes whose record of the pair `holds`.
     pub fn count_nodes(&self, side: usize, holds: impl Fn(&Pairing) -> bool) -> usize {
         let all = self.worlds[side].seen();
@@ -145,9 +153,11 @@ impl Pair<'_> {
         machine.spawn(async move {
             let done = match order {
                 Order::Follow => site.begin_once(login).await,
+                Order::Discard => site.follow_anew(login).await,
                 Order::Promote => site.promote(Some(login)).await,
                 Order::Cancel => site.cancel_promotion().await,
                 Order::Force => site.promote_by_force().await,
+                Order::AcceptMissing => site.promote_without_missing().await,
                 Order::SetGroups(count) => {
                     shared.replication.members.set_groups(GroupCount::Fixed(count)).await.map_err(Into::into)
                 }
@@ -221,7 +231,7 @@ impl Pair<'_> {
     }
 
     /// The text of the reply, which may be an error.
-    fn read(&mut self, side: usize, command: &str, key: &str) -> Result<String, String> {
+    pub fn read(&mut self, side: usize, command: &str, key: &str) -> Result<String, String> {
         let answer = self.worlds[side].send(0, &[command.as_bytes(), key.as_bytes()]);
         self.until("a reply", |_| answer.lock().is_some())?;
         let replies = answer.lock().take().flatten().ok_or("a reader's connection was closed")?;
