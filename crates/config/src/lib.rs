@@ -21,6 +21,7 @@ mod options;
 mod parameters;
 mod persistence;
 mod proxy;
+mod redis_version;
 mod rewrite;
 mod rewrite_redis;
 mod sentinel;
@@ -43,6 +44,7 @@ pub use load::{
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
 pub use proxy::{flags_for_proxy, load_proxy, proxy_help};
+pub use redis_version::{DEFAULT_REDIS_VERSION, RedisVersion};
 pub use rewrite_redis::with_users;
 pub use syntax::Syntax;
 pub use table::{BufferLimit, ConfigTable, Tunables};

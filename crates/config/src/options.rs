@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, value_parser};
 
 use super::keyspace_events::KeyspaceEvents;
+use super::redis_version::{DEFAULT_REDIS_VERSION, RedisVersion};
 use super::syntax::Syntax;
 use super::time_span::TimeSpan;
 use super::tls_options::{TlsAuthClients, TlsProtocols};
@@ -406,6 +407,11 @@ pub struct Config {
     /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
     #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
     pub notify_keyspace_events: KeyspaceEvents,
+    /// The version of Redis that INFO, HELLO and Lua announce, for clients that choose their commands by it. It changes
+    /// no command. Cluster-wide.
+    #[arg(long, default_value = DEFAULT_REDIS_VERSION, value_name = "X.Y.Z", help_heading = "Observability")]
+    #[doc(hidden)]
+    pub redis_version: RedisVersion,
 
     /// Run in the background. The command returns once the node has started, or with the node's error.
     #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,

@@ -39,6 +39,7 @@ pub(super) enum Kind {
     Zone,
     /// The letters of `notify-keyspace-events`.
     KeyspaceEvents,
+    RedisVersion,
     /// Redis's classes of clients with a hard and a soft limit and seconds each.
     OutputLimits,
     /// Exactly this: any other value would promise what Kvorum does not do.
@@ -238,6 +239,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         .cluster_wide(),
     live("notify-keyspace-events", Kind::KeyspaceEvents, |config| config.notify_keyspace_events.to_string())
         .cluster_wide(),
+    live("redis-version", Kind::RedisVersion, |config| config.redis_version.to_string()).cluster_wide(),
     live("tracking-table-max-keys", COUNT, |config| config.tracking_table_max_keys.to_string()),
     // Settings that a restart changes.
     started_with("port", |config| if config.tls_port == 0 { config.port } else { 0 }.to_string()),

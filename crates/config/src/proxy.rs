@@ -42,6 +42,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "maxmemory-policy",
             "maxmemory-samples",
             "notify-keyspace-events",
+            "redis-version",
             "election-timeout-",
             "spread",
         ],

@@ -18,6 +18,7 @@ use super::parameters::{
     Change, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
     SCRIPT_TIME_MS_MAX, redis_hard_limit,
 };
+use super::redis_version::RedisVersion;
 use super::syntax::Syntax;
 use super::units::{
     ByteSize, EvictionPolicy, LogLevel, MemoryLimit, PubsubDefault, Secret, Storage, YesNo, percentiles,
@@ -71,6 +72,8 @@ pub struct Tunables {
     pub tracking_table_max_keys: usize,
     /// Empty for none.
     pub availability_zone: String,
+    #[doc(hidden)]
+    pub redis_version: RedisVersion,
 }
 
 /// One class of `client-output-buffer-limit`. A size of 0 is no limit.
@@ -354,6 +357,7 @@ impl Kind {
             | Self::Zone
             | Self::FileName
             | Self::KeyspaceEvents
+            | Self::RedisVersion
             | Self::OutputLimits
             | Self::Only(_)
             | Self::OnlyCurrent => None,
@@ -384,6 +388,7 @@ impl Kind {
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Self::Percentiles => percentiles(text).map(|_| text.to_string()),
             Self::KeyspaceEvents => text.parse().map(|events: KeyspaceEvents| events.to_string()),
+            Self::RedisVersion => text.parse().map(|version: RedisVersion| version.to_string()),
             Self::OutputLimits => output_limits(text, current),
             Self::Text if text.len() > TEXT_LEN_MAX => Err(format!("argument is longer than {TEXT_LEN_MAX} bytes")),
             Self::Zone => super::zone::parse_zone(text),
@@ -511,6 +516,7 @@ impl Tunables {
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),
             availability_zone: values["availability-zone"].clone(),
+            redis_version: values["redis-version"].parse().expect("the row takes only versions"),
             tracking_table_max_keys: values["tracking-table-max-keys"].parse().unwrap_or(usize::MAX),
         }
     }

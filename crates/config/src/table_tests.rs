@@ -343,6 +343,7 @@ fn what_has_an_effect_is_the_same_after_a_rewrite_and_a_restart() {
         ("maxmemory-policy", "allkeys-lfu"),
         ("maxmemory-samples", "9"),
         ("notify-keyspace-events", "KEx$"),
+        ("redis-version", "8.10.0"),
         ("tracking-table-max-keys", "7"),
         ("latency-tracking-info-percentiles", "50 99.99"),
         ("client-output-buffer-limit", "normal 0 0 0"),

@@ -15,11 +15,11 @@ use crate::sandbox::{Context, Exports};
 use crate::stack::{self, Stack, Step};
 use crate::to_lua;
 
-/// The Redis version whose scripting API this is.
-const VERSION: [u32; 3] = [7, 4, 0];
+/// The Redis version whose scripting API this is. Scripts are told this one, unless the node announces another.
+pub const VERSION: [u8; 3] = [7, 4, 0];
 /// Bytes of one `redis.log` message. The rest is cut off.
 const LOG_BYTES_MAX: usize = 4096;
-const CONSTANTS: [(&str, u32); 10] = [
+const CONSTANTS: [(&str, u32); 9] = [
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
     ("LOG_NOTICE", 2),
@@ -29,14 +29,14 @@ const CONSTANTS: [(&str, u32); 10] = [
     ("REPL_SLAVE", 2),
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
-    ("REDIS_VERSION_NUM", VERSION[0] << 16 | VERSION[1] << 8 | VERSION[2]),
 ];
 
-pub fn export(redis: &Exports<'_>) -> mlua::Result<()> {
+pub fn export(redis: &Exports<'_>, [major, minor, patch]: [u8; 3]) -> mlua::Result<()> {
     for (name, value) in CONSTANTS {
         redis.table.raw_set(name, value)?;
     }
-    redis.table.raw_set("REDIS_VERSION", VERSION.map(|part| part.to_string()).join("."))?;
+    redis.table.raw_set("REDIS_VERSION", format!("{major}.{minor}.{patch}"))?;
+    redis.table.raw_set("REDIS_VERSION_NUM", u32::from_be_bytes([0, major, minor, patch]))?;
     redis.add_on_stack("call", |bridge, stack| call(bridge, stack, |_, error| Err(raise(error))))?;
     redis.add_on_stack("pcall", |bridge, stack| {
         call(bridge, stack, |builder, error| field_table(builder, "err", error))

@@ -35,6 +35,8 @@ pub struct Interpreter {
     collected_heap_bytes: usize,
     /// The heap after the last run.
     pub idle_bytes: usize,
+    /// What its read-only globals announce.
+    pub redis_version: [u8; 3],
     lua: Lua,
 }
 
@@ -42,14 +44,14 @@ pub struct Interpreter {
 type Loaded<T> = mlua::Result<Result<T, ScriptError>>;
 
 impl Interpreter {
-    pub fn new() -> Self {
-        Self::build().expect("no memory limit applies yet, and the sandbox's code is our own")
+    pub fn new(redis_version: [u8; 3]) -> Self {
+        Self::build(redis_version).expect("no memory limit applies yet, and the sandbox's code is our own")
     }
 
-    fn build() -> mlua::Result<Self> {
+    fn build(redis_version: [u8; 3]) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
         let context = Arc::new(Context::default());
-        let sandbox = Sandbox::install(&lua, &context)?;
+        let sandbox = Sandbox::install(&lua, &context, redis_version)?;
         let hooked = Arc::clone(&context);
         stack::set_hook(&lua, TICK_INSTRUCTIONS, move |mut stack| hooked.bridge.tick(&mut stack))?;
         lua.gc_collect()?;
@@ -61,6 +63,7 @@ impl Interpreter {
             sweep_at_count: SWEEP_COUNT_MIN,
             flush_count: 0,
             idle_bytes: 0,
+            redis_version,
             collected_heap_bytes: lua.used_memory(),
             lua,
         })

@@ -78,12 +78,12 @@ impl<'a> Exports<'a> {
 }
 
 impl Sandbox {
-    pub fn install(lua: &Lua, context: &Arc<Context>) -> mlua::Result<Self> {
+    pub fn install(lua: &Lua, context: &Arc<Context>, redis_version: [u8; 3]) -> mlua::Result<Self> {
         stack::install(lua)?;
         let stock = lua.globals();
         let compiler = Compiler { load: stock.raw_get("load")? };
         let redis = Exports::new(lua, context)?;
-        api::export(&redis)?;
+        api::export(&redis, redis_version)?;
         let native = Exports::new(lua, context)?;
         export_builtins(&native, compiler.clone())?;
         strings::export(&native)?;

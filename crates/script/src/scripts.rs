@@ -9,6 +9,7 @@ use kvorum_runtime::clock::{Boottime, ProcessorTime};
 use kvorum_runtime::ledger::{Ledger, Part, Reservation, Share};
 use parking_lot::Mutex;
 
+use crate::api;
 use crate::cache::{CACHE_BYTES_MAX, Cache, Origin};
 use crate::compile::{COMPILE_BYTES_MAX, COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
 use crate::error::ScriptError;
@@ -24,6 +25,9 @@ const LIGHT_HEAP_BYTES_MAX: usize = 8 << 20;
 /// overhead and take no grant.
 const LIMIT_PART: u64 = 32;
 
+/// Tells which version of Redis the node announces now.
+type VersionSource = Box<dyn Fn() -> [u8; 3] + Send + Sync>;
+
 #[derive(Default)]
 pub struct Scripts {
     ledger: Arc<Ledger>,
@@ -31,6 +35,7 @@ pub struct Scripts {
     #[expect(clippy::vec_box, reason = "each run takes an interpreter out and puts it back")]
     idle: Mutex<Vec<Box<Interpreter>>>,
     flush_count: AtomicU64,
+    redis_version: Option<VersionSource>,
 }
 
 /// What INFO reports.
@@ -53,8 +58,8 @@ impl std::fmt::Debug for Scripts {
 
 impl Scripts {
     #[doc(hidden)]
-    pub fn new(ledger: Arc<Ledger>) -> Self {
-        Self { ledger, ..Self::default() }
+    pub fn new(ledger: Arc<Ledger>, redis_version: impl Fn() -> [u8; 3] + Send + Sync + 'static) -> Self {
+        Self { ledger, redis_version: Some(Box::new(redis_version)), ..Self::default() }
     }
 
     /// The limits of code that is compiled or loaded, which hold for as long as the reservation lives.
@@ -234,7 +239,9 @@ impl Scripts {
     }
 
     fn with_pooled<T>(&self, pooled: Option<Box<Interpreter>>, work: impl FnOnce(&mut Interpreter) -> T) -> T {
-        let mut interpreter = pooled.unwrap_or_else(|| Box::new(Interpreter::new()));
+        let version = self.redis_version.as_ref().map_or(api::VERSION, |announced| announced());
+        let pooled = pooled.filter(|interpreter| interpreter.redis_version == version);
+        let mut interpreter = pooled.unwrap_or_else(|| Box::new(Interpreter::new(version)));
         interpreter.note_flushes(self.flush_count.load(Ordering::Acquire));
         let outcome = work(&mut interpreter);
         if interpreter.make_reusable() {

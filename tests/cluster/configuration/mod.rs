@@ -7,4 +7,5 @@ mod packaged_configs;
 mod persistence_requests;
 mod portable;
 mod redis_conf;
+mod redis_version;
 mod settings;

@@ -20,6 +20,9 @@ use crate::commands::info::lookups;
 use crate::state::Shared;
 use crate::stats::Baseline;
 
+/// The feature level that introduced `redis-version`.
+const REDIS_VERSION_LEVEL: u16 = 6;
+
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
     match command {
@@ -87,6 +90,11 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         }
     }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
+    // § A node of an earlier release would ignore this setting, and go on announcing its own version.
+    let (needed, current) = (REDIS_VERSION_LEVEL, shared.replication.replicas.newest_topology().level());
+    if cluster_wide.contains_key("redis-version") && current < needed {
+        return Err(WireError::FeatureLevel { needed, current }.to_string());
+    }
     let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
     let shared = shared.clone();
     // In a task of its own, which finishes even if the client's connection is closed in between.

@@ -7,8 +7,8 @@ use kvorum_protocol::Reply;
 use crate::client::Session;
 use crate::state::Shared;
 
-/// The version whose behaviour clients may count on; the node's own is printed beside it.
-pub const REDIS_VERSION: &str = "7.4.0";
+/// The version of Redis that a node announces, unless the setting `redis-version` names another.
+pub const REDIS_VERSION: &str = kvorum_config::DEFAULT_REDIS_VERSION;
 
 /// What a command may look at and change.
 #[derive(Debug)]

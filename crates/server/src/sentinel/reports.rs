@@ -4,7 +4,6 @@ use kvorum_command::{SentinelError, WireError};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
 
-use crate::commands::REDIS_VERSION;
 use crate::sentinel::view::{Instance, View};
 use crate::state::Shared;
 
@@ -71,7 +70,8 @@ pub fn role(shared: &Shared, reply: &mut Reply) {
 
 pub fn info(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
     let server = format!(
-        "redis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
+        "redis_version:{}\r\nredis_mode:sentinel\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
+        shared.redis_version(),
         shared.run_id,
         shared.config.sentinel_port,
         Boottime::now().saturating_since(shared.started.0).as_secs()

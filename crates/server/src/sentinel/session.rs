@@ -5,7 +5,7 @@ use kvorum_command::{PubsubError, WireError};
 use kvorum_protocol::{Args, Protocol, Reply};
 
 use crate::client::Flow;
-use crate::commands::{Hello, REDIS_VERSION, is_client_text};
+use crate::commands::{Hello, is_client_text};
 use crate::sentinel::reports;
 use crate::sentinel::subscriptions::Subscriptions;
 use crate::sentinel::table::{self, Verb};
@@ -106,7 +106,8 @@ impl<'a> Session<'a> {
         }
         reply.set_protocol(hello.protocol.unwrap_or(reply.protocol()));
         reply.map(6);
-        ["server", "redis", "version", REDIS_VERSION, "proto"].iter().for_each(|word| reply.bulk(word.as_bytes()));
+        let version = self.shared.redis_version();
+        ["server", "redis", "version", &version, "proto"].iter().for_each(|word| reply.bulk(word.as_bytes()));
         reply.integer(if reply.protocol() == Protocol::Resp2 { 2 } else { 3 });
         reply.bulk(b"id");
         reply.integer(self.id);

@@ -155,6 +155,10 @@ impl Shared {
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
             tracker: Tracker::new(parameters.clone(), relay.clone(), ledger.clone()),
             searches: Searches::new(clients.budget.clone(), ledger.clone()),
+            scripts: Scripts::new(ledger.clone(), {
+                let parameters = parameters.clone();
+                move || parameters.tunables().redis_version.0
+            }),
             clients,
             relay,
             remote_listeners,
@@ -179,7 +183,6 @@ impl Shared {
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),
-            scripts: Scripts::new(ledger.clone()),
             script_flushes: ScriptFlushes::new(Timestamp::wall_now()),
             functions: Functions::default(),
             running_scripts: RunningScripts::default(),
@@ -217,6 +220,11 @@ impl Shared {
         // A new proxy can connect as soon as the newest topology lists it.
         client_ids::node_of(id, own, &self.replication.replicas.topology())
             .or_else(|| client_ids::node_of(id, own, &self.replication.replicas.newest_topology()))
+    }
+
+    /// The value of `redis-version`.
+    pub(crate) fn redis_version(&self) -> String {
+        self.parameters.tunables().redis_version.to_string()
     }
 
     /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get

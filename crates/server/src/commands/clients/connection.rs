@@ -7,7 +7,7 @@ use kvorum_command::{Denial, DenialReason, WireError, database_argument, modules
 use kvorum_protocol::{Args, Protocol, Reply};
 
 use crate::client::Session;
-use crate::commands::context::{CommandContext, REDIS_VERSION};
+use crate::commands::context::CommandContext;
 use crate::state::{CLIENT_TEXT_BYTES_MAX, Shared};
 use crate::stats::DenialContext;
 
@@ -174,7 +174,7 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
     // Clients look for this word before they use what they know of Redis.
     reply.bulk(b"redis");
     reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(shared.redis_version().as_bytes());
     reply.bulk(b"proto");
     reply.integer(match session.protocol {
         Protocol::Resp2 => 2,

@@ -8,7 +8,7 @@ use kvorum_protocol::Args;
 use kvorum_runtime::collections::CollectTree;
 
 use crate::commands::across;
-use crate::commands::context::{CommandContext, REDIS_VERSION};
+use crate::commands::context::CommandContext;
 use crate::commands::info::figures::{Figures, Section};
 use crate::commands::info::text;
 use crate::per_group::awaited_keys_elsewhere;
@@ -91,7 +91,8 @@ pub fn lolwut(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if args.len() > 2 && args[1].eq_ignore_ascii_case(b"version") && parse_integer(&args[2]).is_none() {
         return WireError::NotAnInteger.reply(context.reply);
     }
-    let text = format!("Kvorum {}, compatible with Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
+    let version = context.shared.redis_version();
+    let text = format!("Kvorum {}, compatible with Redis ver. {version}\n", env!("CARGO_PKG_VERSION"));
     context.reply.verbatim("txt", text.as_bytes());
 }
 

@@ -155,6 +155,7 @@ pub struct ScriptFigures {
 
 #[derive(Debug, Default)]
 pub struct ServerFigures {
+    pub redis_version: String,
     pub os: String,
     pub run_id: String,
     pub certificate_expiries: Vec<kvorum_config::tls::Expiry>,
@@ -352,6 +353,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
     // A line break in a path would start a new field.
     let path = |path: &std::path::Path| path.display().to_string().replace(char::is_control, "_");
     ServerFigures {
+        redis_version: shared.redis_version(),
         os: [uname.sysname(), uname.release(), uname.machine()].map(word).join(" "),
         run_id: shared.run_id.clone(),
         certificate_expiries: shared.tls().expiries(),

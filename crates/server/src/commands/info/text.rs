@@ -9,7 +9,6 @@ use kvorum_config::Storage;
 use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_topology::{FollowStatus, LinkState, NodeMemory};
 
-use crate::commands::context::REDIS_VERSION;
 use crate::commands::info::figures::{Figures, ScriptFigures, Section, ratio};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -160,7 +159,7 @@ fn human(bytes: u64) -> String {
 
 fn server(figures: &Figures, text: &mut Text) {
     let server = &figures.server;
-    text.field("redis_version", REDIS_VERSION);
+    text.field("redis_version", &server.redis_version);
     text.field("server_name", "kvorum");
     text.field("kvorum_version", VERSION);
     text.field("redis_git_sha1", "00000000");

@@ -57,13 +57,14 @@ fn the_fields_that_clients_read_are_there() {
         Section::Cluster,
     ];
     let mut figures = two_groups();
+    figures.server.redis_version = "8.6.0".to_owned();
     (figures.stats.reads, figures.stats.writes, figures.stats.denied_auths) = (3, 2, 4);
     (figures.stats.per_second.peer_read_bytes, figures.stats.per_second.peer_written_bytes) = (1024.0, 512.0);
     (figures.maxmemory_bytes, figures.log_memory_bytes) = (2048, 50);
     (figures.stats.keyspace_hits, figures.stats.keyspace_misses, figures.stats.evicted_keys) = (3, 1, 6);
     let text = text(&all, &figures);
     for (name, value) in [
-        ("redis_version", REDIS_VERSION),
+        ("redis_version", "8.6.0"),
         ("kvorum_version", VERSION),
         ("redis_mode", "cluster"),
         ("arch_bits", "64"),
