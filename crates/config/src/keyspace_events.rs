@@ -5,6 +5,9 @@ use std::str::FromStr;
 
 /// In the order in which they are printed. `A` stands for the first [`ALL_COUNT`] of them.
 const LETTERS: &str = "g$lshzxetdnKEm";
+/// Redis 8.8's classes of overwritten keys and changed types, and its four kinds of channel for hash fields. They are
+/// refused, because a subscriber would wait for events that never come.
+const MISSING_LETTERS: &str = "ocSTIV";
 const ALL_COUNT: usize = 10;
 const ALL: u16 = (1 << ALL_COUNT) - 1;
 
@@ -28,9 +31,16 @@ impl FromStr for KeyspaceEvents {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bits =
-            text.chars().try_fold(0, |bits, letter| Some(bits | if letter == 'A' { ALL } else { bit_of(letter)? }));
-        bits.map(Self).ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned())
+        let bits_of = |letter| match letter {
+            'A' => Ok(ALL),
+            // No key is an array, so that class has no events. It is not kept, since older nodes would refuse it.
+            'a' => Ok(0),
+            _ if MISSING_LETTERS.contains(letter) => Err(format!(
+                "Kvorum does not publish the events of '{letter}', nor any of '{MISSING_LETTERS}'. Use 'Ag$lshzxeKEtmdn'."
+            )),
+            _ => bit_of(letter).ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned()),
+        };
+        text.chars().try_fold(0, |bits, letter| bits_of(letter).map(|more| bits | more)).map(Self)
     }
 }
 

@@ -49,6 +49,19 @@ fn the_letters_choose_the_channels_and_the_classes() {
 }
 
 #[test]
+fn each_letter_of_redis_8_8_is_accepted_or_refused_as_missing_and_listed() {
+    let cluster = Cluster::start(1, &[]);
+    let page = include_str!("../../../docs/reference/compatibility.md").replace('\n', " ");
+    let listed = page.split_once("**Some keyspace notifications").unwrap().1.split_once("| From |").unwrap().0;
+    for letter in "Ag$lshzxeKEtmdnocaSTIV".chars() {
+        let reply = say(&cluster.nodes[0], &format!("CONFIG SET notify-keyspace-events K{letter}"));
+        let is_missing = reply.contains(&format!("Kvorum does not publish the events of '{letter}'"));
+        assert!(reply == "OK" || is_missing, "{letter}: {reply}");
+        assert_eq!(listed.contains(&format!("`{letter}`")), is_missing, "{letter}");
+    }
+}
+
+#[test]
 fn events_name_their_databases_and_cover_keys_of_several_slots() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "EA"]);
     let (listener, client) = (&mut subscriber(&cluster.nodes[0], "__key*"), &mut cluster.nodes[0].connect());
