@@ -282,6 +282,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     }
     background.start(warn_of_loopback(config.clone(), replication.clone()));
     background.start(replication.reports.clone().watch_stalls());
+    background.start(replication.reports.clone().watch_distances(assembly::timers(config)));
     background.start(replication.members.clone().report_rollbacks());
     background.start(replication.settings.clone().roll_out_key());
     background.start(replication.members.clone().forget_absent_proxies());

@@ -267,7 +267,7 @@ fn reads(config: &Config) -> Reads {
     }
 }
 
-fn timers(config: &Config) -> Timers {
+pub(super) fn timers(config: &Config) -> Timers {
     Timers {
         heartbeat: config.heartbeat(),
         election_min: Duration::from_millis(config.election_timeout_min_ms),

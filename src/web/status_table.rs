@@ -407,6 +407,7 @@ pub fn example() -> ClusterStatus {
         paused: false,
         replicas: 3,
         cuts: vec![],
+        far_peers: vec![],
         feature_level: 2,
         group_count: None,
     }

@@ -5,8 +5,8 @@
 
 use kvorum_protocol::slot::SLOT_COUNT;
 use kvorum_topology::{
-    ClusterStatus, Fullness, GroupStatus, LinkState, NodeCondition, NodeState, PairStatus, ReplicaStatus, RoleName,
-    SPLIT_ADVICE,
+    ClusterStatus, FAR_PEER_ADVICE, Fullness, GroupStatus, LinkState, NodeCondition, NodeState, PairStatus,
+    ReplicaStatus, RoleName, SPLIT_ADVICE,
 };
 use serde::Serialize;
 
@@ -195,6 +195,8 @@ fn node_warnings(status: &ClusterStatus) -> Vec<Trouble> {
     let troubles = [
         Trouble::of("node(s) DOWN", &mut down.map(|node| format!("{} is down", node.address))),
         Trouble::of("pair(s) of nodes NOT CONNECTED", &mut cuts),
+        Trouble::of("node(s) TOO FAR from a peer", &mut status.far_peers.iter().map(ToString::to_string))
+            .map(|trouble| Trouble { advice: Some(FAR_PEER_ADVICE), ..trouble }),
         Trouble::of(
             "link to Redis HELD UP",
             &mut link.map(|why| format!("the link to Redis makes no progress: {why}")),

@@ -54,7 +54,12 @@ impl Relay {
 
     /// Closes all connections, and passes new ones to `node`.
     pub fn lead_to(&self, node: &Node) {
-        *self.route.lock() = Route { target: Some(node.address()), sockets: Vec::new() };
+        self.lead_to_address(node.address());
+    }
+
+    /// Like [`Self::lead_to`], for another port than the client port.
+    pub fn lead_to_address(&self, target: SocketAddr) {
+        *self.route.lock() = Route { target: Some(target), sockets: Vec::new() };
     }
 }
 

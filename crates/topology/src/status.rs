@@ -9,6 +9,9 @@ use super::GroupCount;
 /// How an operator makes one cluster of nodes that are in several.
 pub const SPLIT_ADVICE: &str = "Choose the cluster to keep. Stop all nodes of the others, move their data \
     directories away, and start them again. If initial-cluster or join is out of date instead, correct it and restart.";
+/// How an operator makes the election timeouts fit a [`FarPeer`].
+pub const FAR_PEER_ADVICE: &str = "On all nodes, raise election-timeout-min-ms to 10 times the round trip, and \
+    election-timeout-max-ms to 20 times.";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
@@ -68,6 +71,30 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub spread: Option<SpreadStatus>,
+    /// At most one from each server that answers. Releases before 0.6 report none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub far_peers: Vec<FarPeer>,
+}
+
+/// A peer whose answers take too long for a node's election timeouts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FarPeer {
+    /// The client address of the node that has measured.
+    pub node: String,
+    /// The peer's client address.
+    pub peer: String,
+    pub round_trip_ms: u64,
+    /// The longest round trip that the node's timeouts allow for.
+    pub round_trip_ms_max: u64,
+}
+
+impl std::fmt::Display for FarPeer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { node, peer, round_trip_ms, round_trip_ms_max } = self;
+        write!(f, "a round trip from {node} to {peer} takes {round_trip_ms} ms")?;
+        write!(f, ", and the election timeouts allow for {round_trip_ms_max} ms")
+    }
 }
 
 /// The sizes are those of one copy in memory. Each is `None` unless all leaders that it depends on have answered.

@@ -2,6 +2,7 @@
 
 mod absences;
 mod addresses;
+mod distance;
 mod formation;
 mod growing;
 mod moves;

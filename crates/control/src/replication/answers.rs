@@ -65,6 +65,7 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::Memory => encode(&replication.reports.own_memory()),
         Ask::Condition => encode(&replication.reports.own_condition()),
         Ask::SpreadSizes => encode(&replication.reports.own_spread_sizes().await),
+        Ask::FarPeer => encode(&replication.reports.own_far_peer()),
         Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*replication.replicas.space().history_seconds.lock()),
         Ask::LedGroups => replication.reports.encoded_led_groups().await,

@@ -38,6 +38,7 @@
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `supply/parcels` | a timer, while it has any | drops what a standby does not fetch |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
+//! | `reports/distances` | a timer | notices peers that are too far for the election timeouts |
 //! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints, and gets credit |
 //! | `reports/splits` | a timer | looks for other clusters at the listed addresses |
 //! | `members/addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |

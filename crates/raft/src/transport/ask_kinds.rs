@@ -96,4 +96,6 @@ ask_kinds! {
     Condition = 110, level 5;
     /// Report the sizes of the home keys and the spread keys that the receiver leads. The body is empty.
     SpreadSizes = 111, level 5;
+    /// Name the peer that is too far from the receiver for its election timeouts, if any. The body is empty.
+    FarPeer = 112, level 6;
 }

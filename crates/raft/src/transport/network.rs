@@ -141,6 +141,14 @@ impl PeerNetwork {
         self.progress.iter().for_each(|own| own.is_smaller_demanded.store(true, Ordering::Relaxed));
     }
 
+    /// How long the answer to a heartbeat or a request for a vote is awaited: the shorter of the two nodes' election
+    /// timeouts. openraft suggests less, such as one heartbeat interval, in which a distant peer could never answer.
+    fn answer_wait_max(&self) -> Duration {
+        let own = self.shared.hello.election_timeout;
+        let theirs = self.shared.peer(self.node).and_then(|peer| *peer.election_timeout.lock());
+        Duration::from_millis(own.min(theirs.unwrap_or(own)).into())
+    }
+
     fn header(&self, kind: Kind) -> Header {
         Header { kind, group: self.group, target: self.target, request: 0 }
     }
@@ -311,15 +319,16 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         answer.unwrap_or(Err(unreachable(CallError::TimedOut)))
     }
 
-    /// § A heartbeat's stream ends at the timeout in `option`. openraft sends a follower no further heartbeat until
-    /// then, so one slow answer would otherwise cause an election.
+    /// § A heartbeat's stream ends after `answer_wait_max`. openraft sends a follower no further heartbeat until then,
+    /// and the follower stands for election only after a random delay on top of that time, so one slow answer causes no
+    /// election. § However late an answer comes, the lease counts from its request's sending (`enqueue_append`).
     ///
-    /// Other streams ignore the timeout. It is meant for one exchange, and entries may take longer than a heartbeat to
-    /// reach the follower's disk. The link detects a dead peer (see `link.rs`).
+    /// Other streams have no timeout, since entries may take long to reach the follower's disk. The link detects a dead
+    /// peer (see `link.rs`).
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
@@ -327,8 +336,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let answers = if self.append_kind == Kind::Heartbeat {
             // The stream has one request. `timeout` looks for its answer first, so a busy leader loses none that has
             // come.
-            let mut answers = Box::pin(self.send_all(input));
-            let answer = async move { tokio::time::timeout(option.hard_ttl(), answers.next()).await.ok().flatten() };
+            let (mut answers, wait_max) = (Box::pin(self.send_all(input)), self.answer_wait_max());
+            let answer = async move { tokio::time::timeout(wait_max, answers.next()).await.ok().flatten() };
             stream::once(answer).filter_map(std::future::ready).boxed()
         } else if self.group == GroupId::META {
             // The meta group is not paced: clients of a frozen slot wait until its followers learn of a commit.
@@ -353,7 +362,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_may_stand()?;
-        self.call(Kind::Vote, &VoteCall::from(request), option.soft_ttl()).await
+        self.call(Kind::Vote, &VoteCall::from(request), self.answer_wait_max().max(option.soft_ttl())).await
     }
 
     /// § Sends a real request. openraft's default grants without asking, so every isolated node would raise its term.
@@ -363,7 +372,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_may_stand()?;
-        self.call(Kind::PreVote, &VoteCall::from(request), option.soft_ttl()).await
+        self.call(Kind::PreVote, &VoteCall::from(request), self.answer_wait_max().max(option.soft_ttl())).await
     }
 
     async fn full_snapshot(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_topology::GroupId;
+use kvorum_topology::{FarPeer, GroupId};
 use parking_lot::Mutex;
 
 use crate::replication::meta::Meta;
@@ -25,6 +25,8 @@ pub struct Reports {
     /// The replication progress of the groups that this node leads.
     pub(super) progress: ArcSwap<SortedMap<GroupId, GroupProgress>>,
     pub(super) unity: Mutex<Unity>,
+    /// The farthest peer, if it is too far for the election timeouts.
+    pub(super) far_peer: Mutex<Option<FarPeer>>,
 }
 
 impl Reports {
@@ -43,6 +45,7 @@ impl Reports {
             settings: settings.clone(),
             progress: ArcSwap::default(),
             unity: Mutex::default(),
+            far_peer: Mutex::default(),
         }
     }
 }

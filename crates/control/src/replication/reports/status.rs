@@ -21,11 +21,12 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history, conditions, spread) = tokio::join!(
+        let (led, memory, history, conditions, far_peers, spread) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
             self.ask_all_nodes(Ask::History, own_history),
             self.ask_all_nodes(Ask::Condition, self.own_condition()),
+            Box::pin(self.ask_all_nodes(Ask::FarPeer, self.own_far_peer())),
             Box::pin(self.spread_status(&topology))
         );
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect_tree();
@@ -54,6 +55,7 @@ impl Reports {
             spread,
             pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
+            far_peers: far_peers.into_values().flatten().collect(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
             held_slots: topology.held_count(),

@@ -104,6 +104,26 @@ async fn a_heartbeat_without_an_answer_ends_at_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_answer_to_a_heartbeat_counts_from_the_heartbeats_sending() {
+    let patient = |number| TransportConfig { election_timeout: DEADLINE, ..config(number) };
+    let nodes = [1, 2].map(|number| start_with(patient(number), Seen::default()));
+    introduce(&nodes[0], &nodes[1]);
+    introduce(&nodes[1], &nodes[0]);
+    until("the nodes are connected", || nodes[0].transport.is_connected(nodes[1].id)).await;
+    let fake = FakeReplica::register(&nodes[1]);
+    fake.gate.forget_permits(Semaphore::MAX_PERMITS);
+    let (acks, interval) = (Arc::new(crate::lease::Acks::default()), Duration::from_millis(20));
+    let mut factory = nodes[0].transport.network(GROUP, acks.clone(), watch::channel(0).1);
+    let mut network = factory.new_heartbeat_client(REPLICA.0, &Member { node: nodes[1].id }).await;
+    let heartbeat = futures_util::stream::iter([AppendRequest { entries: Vec::new(), ..append(1, 0) }]);
+    let mut answers = network.stream_append(heartbeat, RPCOption::new(interval)).await.unwrap();
+    assert!(tokio::time::timeout(5 * interval, answers.next()).await.is_err(), "it still waits");
+    fake.gate.add_permits(1);
+    assert_eq!(answers.next().await.unwrap().unwrap(), Ok(None));
+    assert!(acks.ages(vote().leader_id)[&REPLICA] >= 4 * interval);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_leader_takes_a_heartbeats_answer_that_it_finds_after_the_timeout() {
     let nodes = connected_nodes(2).await;
     let fake = FakeReplica::register(&nodes[1]);
@@ -111,8 +131,8 @@ async fn a_busy_leader_takes_a_heartbeats_answer_that_it_finds_after_the_timeout
     let mut factory = nodes[0].transport.network(GROUP, Arc::default(), watch::channel(0).1);
     let mut network = factory.new_heartbeat_client(REPLICA.0, &Member { node: nodes[1].id }).await;
     let heartbeat = futures_util::stream::iter([AppendRequest { entries: Vec::new(), ..append(1, 0) }]);
-    let timeout = Duration::from_millis(50);
-    let mut answers = network.stream_append(heartbeat, RPCOption::new(timeout)).await.unwrap();
+    let timeout = config(1).election_timeout;
+    let mut answers = network.stream_append(heartbeat, option()).await.unwrap();
     assert!(futures_util::poll!(answers.next()).is_pending());
     let sent = Instant::now();
     fake.gate.add_permits(1);

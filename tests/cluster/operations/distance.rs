@@ -1,0 +1,62 @@
+//! Nodes that are far apart: relays delay everything between their peer ports.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use crate::harness::membership::{operate, status};
+use crate::harness::relay::Relay;
+use crate::harness::requests::{check, connect, read};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
+
+const ROUND_TRIP: Duration = Duration::from_millis(200);
+const TOO_FAR: &str = "the election timeouts allow for";
+
+/// The relays must outlive the nodes.
+fn start_apart(flags: &[&str]) -> (Vec<Relay>, Cluster) {
+    let mut cluster = Cluster::prepare(3, &[&["--cluster-enabled", "no"], flags].concat());
+    let put_behind_relay = |node: &mut Node| {
+        let relay = Relay::cut_at(TcpListener::bind((node.host, 0)).expect("a free port"), ROUND_TRIP);
+        relay.lead_to_address((node.host, node.port + 10_000).into());
+        node.flags.extend(["--announce-peer-port".to_owned(), relay.address.port().to_string()]);
+        node.start();
+        relay
+    };
+    (cluster.nodes.iter_mut().map(put_behind_relay).collect(), cluster)
+}
+
+fn check_serves(cluster: &Cluster, nodes: &[Node]) {
+    read(cluster, &mut cluster.client(), &["SET", "k", "0"]);
+    for (node, count) in nodes.iter().cycle().zip(1..=6) {
+        let count = count.to_string();
+        check(&mut connect(node), &[("INCR k", &count), ("GET k", &count), ("GET k", &count)]);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn distant_nodes_serve_and_fail_over_with_longer_election_timeouts_alone() {
+    for read_mode in ["lease", "read-index"] {
+        let timeouts = ["--election-timeout-min-ms", "2000", "--election-timeout-max-ms", "4000"];
+        let (_relays, mut cluster) = start_apart(&[&timeouts[..], &["--read-mode", read_mode]].concat());
+        cluster.wait_ready();
+        check_serves(&cluster, &cluster.nodes);
+        let leader = cluster.leader_of("k");
+        cluster.nodes.swap(0, leader);
+        cluster.nodes[0].kill();
+        check_serves(&cluster, &cluster.nodes[1..]);
+        assert!(cluster.nodes.iter().all(|node| !node.log().contains(TOO_FAR)));
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn peers_that_are_too_far_for_the_timeouts_are_named_in_the_log_and_the_status() {
+    let (_relays, cluster) = start_apart(&["--election-timeout-min-ms", "200", "--election-timeout-max-ms", "400"]);
+    let (node, advice) = (&cluster.nodes[0], "raise election-timeout-min-ms to 10 times the round trip");
+    let is_warning = |line: &str| line.contains("WARN") && line.contains(TOO_FAR) && line.contains(advice);
+    eventually(LONG_WAIT, || node.log(), || node.log().lines().any(is_warning));
+    let shown = || operate(node, &["status"]).unwrap_or_else(|error| error);
+    eventually(LONG_WAIT, shown, || shown().contains("3 node(s) TOO FAR"));
+    assert!(shown().contains(&format!("{TOO_FAR} 100 ms")) && shown().contains(advice), "{}", shown());
+    assert!(status(node)["far_peers"][0]["round_trip_ms"].is_u64());
+}
