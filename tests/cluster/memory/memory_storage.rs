@@ -333,3 +333,40 @@ fn a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told
     assert_eq!(items(&["XRANGE", "stream", "-", "+"]).iter().map(id_of).collect::<Vec<_>>(), ids);
     assert_eq!(ask(&cluster, &["GET", "count"]).text(), ROUND_COUNT.to_string());
 }
+
+#[test]
+#[cfg(debug_assertions)]
+#[ignore = "long"]
+fn the_preferred_leader_takes_its_group_back_only_after_a_refill() {
+    use crate::harness::launch::failpoints_of;
+    use crate::harness::membership::take_leadership;
+    use crate::harness::{LONG_WAIT, holds_within, requests};
+
+    let mut cluster = Cluster::prepare(3, &[&MEMORY[..], &["--groups", "1", "--log-bytes-max", "1mb"]].concat());
+    for node in &mut cluster.nodes {
+        std::fs::create_dir(failpoints_of(node)).unwrap();
+        node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
+        node.start();
+    }
+    cluster.wait_ready();
+    let [preferred, leader, follower] = &cluster.nodes[..] else { panic!("three nodes") };
+    let leads = |node: &Node| node.ask(&["INFO", "everything"]).text().contains("role=leader");
+    eventually(LONG_WAIT, || preferred.log(), || leads(preferred));
+    let (halt, set) = (failpoints_of(follower).join("refill"), format!("SET k {}", "v".repeat(500_000)));
+    std::fs::write(&halt, "").unwrap();
+    // The socket of a paused follower could hold all the entries.
+    let lost_count = || leader.log().matches("peer disconnected").count();
+    let before = lost_count();
+    follower.signal("STOP");
+    eventually(LONG_WAIT, || leader.log(), || lost_count() > before);
+    take_leadership(leader);
+    (0..14).for_each(|_| requests::check(&mut requests::connect(leader), &[(&set, "OK")]));
+    follower.signal("CONT");
+    eventually(LONG_WAIT, || follower.log(), || halt.with_extension("reached").exists());
+
+    // Otherwise a group goes back after 12 seconds and a turn.
+    assert!(!holds_within(Duration::from_secs(16), || leads(preferred)), "{}", leader.log());
+    std::fs::remove_file(&halt).unwrap();
+    eventually(LONG_WAIT, || leader.log(), || leads(preferred));
+    assert_eq!(follower.log().matches("dropping the keys for a snapshot").count(), 1, "{}", follower.log());
+}

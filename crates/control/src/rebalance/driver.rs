@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::Storage;
 use kvorum_group::{Group, Heir};
 use kvorum_raft::{ChangeError, MembershipStatus, failpoints};
 use kvorum_runtime::clock::{Timestamp, until_tick};
@@ -118,7 +119,7 @@ pub async fn drive(replication: Arc<Replication>) {
             let stays = |heir: &Heir| topology.draining(heir.node).is_none();
             if replication.replicas.space().is_short() || replication.replicas.accounts().stands_aside() {
                 hand_over(&replication, &group, stays).await;
-            } else if done && known.since.elapsed() > PREFERENCE_DELAY {
+            } else if done && known.since.elapsed() > PREFERENCE_DELAY && !refills(&topology, &group) {
                 let turn = turn_of(&topology, replication.replicas.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     // Spreads leaders: the topology prefers one node for each group.
@@ -130,6 +131,13 @@ pub async fn drive(replication: Arc<Replication>) {
             }
         }
     }
+}
+
+/// Whether a follower of a group in memory is being refilled. The next leader would have to begin that again, and the
+/// follower has dropped its keys meanwhile, so a hand-over that is only for balance waits.
+fn refills(topology: &Topology, group: &Group) -> bool {
+    topology.storage() == Storage::Memory
+        && group.membership().members.keys().any(|replica| group.acks.sends_snapshot(*replica))
 }
 
 /// Hands over a group that this node still leads although the hints show a later election. `contested` holds such
