@@ -371,3 +371,21 @@ fn ci_no_index_is_created_while_a_member_runs_release_0_3() {
         ],
     );
 }
+
+#[test]
+#[ignore = "long"]
+fn without_the_meta_group_a_flush_with_indexes_deletes_nothing_and_a_half_done_drop_says_so() {
+    let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--replicas", "1"]);
+    let leader = cluster.leader_of("d:1");
+    cluster.nodes.swap(0, leader);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(client, &[("FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC ; HSET d:1 n 1 ; SET k 1", "OK ; 1 ; OK")]);
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    for flush in ["FLUSHALL", "FLUSHDB"] {
+        let replies = say(client, &format!("{flush} ; EXISTS d:1 k"));
+        assert!(replies.contains("need a quorum of the meta group") && replies.ends_with(" ; 2"), "{replies}");
+    }
+    check(client, &[("SELECT 1 ; FLUSHDB ; SELECT 0", "OK ; OK ; OK")]);
+    let replies = say(client, "FT.DROPINDEX i DD ; EXISTS d:1");
+    assert!(replies.contains("may or may not have been deleted") && replies.ends_with(" ; 0"), "{replies}");
+}

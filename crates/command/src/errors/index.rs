@@ -43,8 +43,13 @@ pub enum IndexError {
     StillWritten,
     #[error("ERR some keys may not have been deleted, so the index was not dropped; run the command again")]
     DeletionUnknown,
-    #[error("ERR the keys were deleted, but the search indexes may remain: {0}")]
+    #[error(
+        "ERR the keys were deleted, and the search indexes may or may not have been dropped; run the command again: {0}"
+    )]
     KeptAfterFlush(String),
+    #[doc(hidden)]
+    #[error("ERR the index and its keys may or may not have been deleted; run the command again: {0}")]
+    DropUnfinished(String),
     #[error("ERR a transaction with a search may hold nothing but searches, and may watch no key")]
     MixedTransaction,
     #[error("ERR a transaction may hold at most {0} searches")]

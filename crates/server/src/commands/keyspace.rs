@@ -23,7 +23,7 @@ use crate::commands::across;
 use crate::commands::context::CommandContext;
 use crate::commands::led::{read_all, settled_groups};
 use crate::commands::scan::append_keys;
-use crate::commands::search::drop_all_indexes;
+use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
 use crate::leader::{Deadline, refusal_of_flush};
 use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
 use crate::state::Shared;
@@ -186,6 +186,12 @@ pub fn drawn_index(counts: &[u64], seed: u64) -> usize {
 pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
     if !is_flush_mode(&args.behind(1)) {
         WireError::Syntax.reply(context.reply);
+        return Flow::Continue;
+    }
+    if database.unwrap_or(0) == 0
+        && let Err(error) = Box::pin(check_indexes_can_be_dropped(context.shared)).await
+    {
+        error.reply(context.reply);
         return Flow::Continue;
     }
     if !context.shared.config.cluster_enabled {

@@ -60,7 +60,8 @@ fn admit(definition: &Definition, shared: &Shared) -> Result<Vec<Bytes>, WireErr
     if shared.lacks_memory(bytes) { Err(WireError::OutOfMemory) } else { Ok(words) }
 }
 
-/// § With DD the definition is dropped last, so the command can be repeated after any failure.
+/// § With DD the definition is dropped last, so the command can be repeated after any failure. Once keys may have been
+/// deleted, the error says so, since clients take any other error to mean that nothing has happened.
 pub(super) async fn drop_index(
     call: Call<'_>,
     catalog: &Catalog,
@@ -68,14 +69,26 @@ pub(super) async fn drop_index(
 ) -> Result<(), Failure> {
     let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
     call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
-    match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
+    let mut may_have_deleted = false;
+    let deleted = match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
         // Older releases of redis-py send an empty word in place of DD.
-        [] | [b""] => (),
-        [word] if word.eq_ignore_ascii_case(b"dd") => delete_keys(call, &index, catalog, context).await?,
+        [] | [b""] => Ok(()),
+        [word] if word.eq_ignore_ascii_case(b"dd") => {
+            delete_keys(call, &index, catalog, context, &mut may_have_deleted).await
+        }
         [word] => return Err(SearchError::UnknownArgument(WireError::echo(word)).into()),
         _ => return Err(WireError::WrongArity(call.row.name).into()),
-    }
-    change(IndexEdit::Drop { id: index.id.0 }, context.shared).await.map(|()| context.reply.ok())
+    };
+    let dropped = match deleted {
+        Ok(()) => change(IndexEdit::Drop { id: index.id.0 }, context.shared).await,
+        Err(failure) => Err(failure),
+    };
+    dropped.map(|()| context.reply.ok()).map_err(|failure| match failure {
+        Failure::Wire(_) | Failure::Search(_) if may_have_deleted => {
+            IndexError::DropUnfinished(failure.to_string()).into()
+        }
+        Failure::Wire(_) | Failure::Search(_) | Failure::Outdated(_) => failure,
+    })
 }
 
 async fn delete_keys(
@@ -83,6 +96,7 @@ async fn delete_keys(
     index: &Named,
     catalog: &Catalog,
     CommandContext { shared, session, .. }: &mut CommandContext<'_>,
+    may_have_deleted: &mut bool,
 ) -> Result<(), Failure> {
     let mut rounds_left = None;
     while rounds_left != Some(0) {
@@ -96,6 +110,7 @@ async fn delete_keys(
             let selected = std::mem::take(&mut session.database);
             let deleted = unlink(&keys, shared, session).await;
             session.database = selected;
+            *may_have_deleted |= matches!(deleted, Ok(()) | Err(WireError::Index(IndexError::DeletionUnknown)));
             deleted?;
         }
         if keys.len() as u64 >= total {
@@ -110,7 +125,8 @@ async fn unlink(keys: &[&[u8]], shared: &Arc<Shared>, session: &mut Session) -> 
     let row = kvorum_command::table::lookup(b"unlink").expect("the table has this command");
     let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
     let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
-    let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&Merge::Sum.part(&args, &slots));
+    let words =
+        |slots: SlotSet| Merge::Sum.part(&args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
     match write_slots::<Bytes>(shared, session, (row, &args), slots, words).await {
         Ok(_) => Ok(()),
         Err(WriteError::Refused(error)) => Err(error),
@@ -184,11 +200,25 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
     Ok(())
 }
 
+/// § Refuses a flush whose indexes could not be dropped, while an error still means that nothing has happened.
+pub(crate) async fn check_indexes_can_be_dropped(shared: &Shared) -> Result<(), WireError> {
+    // A standby refuses the flush itself.
+    if !has_indexes(shared).await || shared.replication.replicas.newest_topology().is_read_only() {
+        return Ok(());
+    }
+    let checked = shared.replication.settings.check_meta_quorum().await;
+    checked.map_err(|reason| IndexError::NoQuorum(reason.into()).into())
+}
+
+async fn has_indexes(shared: &Shared) -> bool {
+    shared.replication.replicas.newest_topology().level() >= SEARCH_LEVEL
+        && shared.replication.settings.catalog().await.stored().iter().len() > 0
+}
+
 /// Drops every definition, as Redis does after FLUSHALL and after FLUSHDB in database 0. A cluster without indexes
 /// needs no quorum of the meta group for this.
 pub(crate) async fn drop_all_indexes(shared: &Shared) -> Result<(), WireError> {
-    let has_level = shared.replication.replicas.newest_topology().level() >= SEARCH_LEVEL;
-    if !has_level || shared.replication.settings.catalog().await.stored().iter().len() == 0 {
+    if !has_indexes(shared).await {
         return Ok(());
     }
     let dropped = change(IndexEdit::DropAll, shared).await;

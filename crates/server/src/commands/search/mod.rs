@@ -17,6 +17,6 @@ mod definitions;
 mod queries;
 mod run;
 
-pub(crate) use definitions::drop_all_indexes;
 pub use definitions::replay_index_edit;
+pub(crate) use definitions::{check_indexes_can_be_dropped, drop_all_indexes};
 pub(crate) use run::{check_queued_search, is_search, run, search_together};
