@@ -95,7 +95,9 @@ FAMILIES = {
     "split": Family(
         "MSET [cache:{j} {j}]",
         small="MULTI; INCR cache:{r}; SET cache:a{i} VALUE; MGET cache:{i} cache:a{i}; EXEC",
-        bulk="MULTI; MSET [cache:{r} VALUE]; MGET [cache:{j}]; DEL [cache:{j}]; EXEC",
+        bulk="""
+            MULTI; MSET [cache:{r} VALUE]; MGET [cache:{j}]; DEL [cache:{j}]; EXEC
+            MSETEX 1000 [cache:{r} VALUE] EX 9999; MULTI; MSETEX 1000 [cache:{j} VALUE] KEEPTTL; EXEC""",
         amplifying="""
             MULTI; * SET cache:{r} VALUE EX 9999; EXEC
             MULTI; MSET [[cache:{r} VALUE]]; MGET [[cache:{j}]]; DEL [[cache:{j}]]; EXEC

@@ -34,7 +34,7 @@ SPILLING_LOG_BYTES = 8 << 30
 SPILLING = ["--spill-max", "4gb"]
 SPREAD_GROUPS = 3
 SPREAD = ["--spread", "cache:", "--groups", str(SPREAD_GROUPS)]
-REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS", "call('KEYS'", "EVAL SCAN_AND_UNLINK")
+REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS *", "call('KEYS','*')")
 # This many blocks push the keys to the spill disk at the smaller size too, so that both sizes do the same kind of job.
 BALLAST = 3000
 BULK = 1000

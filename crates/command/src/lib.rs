@@ -67,7 +67,8 @@ pub use errors::{
 };
 pub use families::{
     FoundGroups, FoundSeries, JSON_PATH_BYTES_MAX, LabelPart, LabelQuery, LabelScope, VectorGraphs, dump_libraries,
-    eviction_code, hyperloglog_registers, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option,
+    eviction_code, hyperloglog_registers, msetex_is_unconditional, open_libraries, plan_eviction, plan_expire_due,
+    sort_lookup_option,
 };
 #[cfg(fuzzing)]
 pub use families::{check_json, check_label_filter, check_vector_filter};
@@ -84,7 +85,7 @@ pub use op_run::OpRuns;
 pub use outline::Outline;
 pub use parse::{
     Argv, GLOB_STEPS_MAX, IntegerText, Keyword, database_argument, glob_matches, glob_matches_ignoring_case,
-    integer_argument, parse_integer,
+    glob_reaches_prefix, integer_argument, parse_integer,
 };
 pub use request::Target;
 pub use spec::{

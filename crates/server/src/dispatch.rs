@@ -171,7 +171,9 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
             match dispatch_keyed(row, args, shared, session, spare) {
-                Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, &error) => {
+                Dispatch::Refused { error, .. }
+                    if !shared.config.cluster_enabled && is_splittable(row, args, &error) =>
+                {
                     Dispatch::Split(row)
                 }
                 dispatch => dispatch,
@@ -320,6 +322,6 @@ fn may_block(row: &Row, args: &Args<'_>) -> bool {
 }
 
 /// Whether a node with `--cluster-enabled no` splits the command instead of refusing it with `error`.
-pub fn is_splittable(row: &Row, error: &WireError) -> bool {
-    error.is_cross_slot() && Merge::of(row).is_some()
+pub fn is_splittable(row: &Row, args: &Args<'_>, error: &WireError) -> bool {
+    error.is_cross_slot() && Merge::of(row).is_some_and(|merge| merge.can_split(args))
 }

@@ -17,8 +17,8 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, eventually};
 const KEYS: [&str; 5] = ["a", "b", "cache:a", "cache:c", "cache:e"];
 
 /// A line of requests, and then a line of their replies without `QUEUED`. Each transcript begins without keys.
-const TRANSCRIPTS: [&str; 6] = [AT_HOME, SPLIT, MISTAKES, MIXES, SCRIPTS, WHOLE_KEYSPACE];
-const ABBREVIATIONS: [(&str, &str); 7] = [
+const TRANSCRIPTS: [&str; 8] = [AT_HOME, SPLIT, SPLIT_MSETEX, MISTAKES, MIXES, SCRIPTS, HOME_SCANS, WHOLE_KEYSPACE];
+const ABBREVIATIONS: [(&str, &str); 9] = [
     (
         "<whole>",
         "<cross>: \"cache:c\" and \"cache:d\" are spread, without a common hash tag, in a transaction with WATCH, a \
@@ -29,6 +29,11 @@ const ABBREVIATIONS: [(&str, &str); 7] = [
     ("<cross>", "CROSSSLOT Keys in request don't hash to the same slot"),
     ("<setting>", r#"(the setting spread is "cache:")"#),
     ("<aborted>", "EXECABORT Transaction discarded because of previous errors."),
+    ("<discarded>", "EXECABORT Transaction discarded because of: ERR"),
+    (
+        "<ruled out>",
+        "in a transaction or script needs a cluster with a single group; the setting spread rules this out",
+    ),
     ("<denied>", "option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."),
 ];
 
@@ -59,6 +64,20 @@ const SPLIT: &str = "
     OK ; OK OK 2 (nil) 1
     MULTI ; TS.CREATE cache:1 ; TS.CREATE cache:2 ; TS.MADD cache:1 7 0 cache:2 8 0 cache:1 9 0 ; EXEC
     OK ; OK OK 7 8 9";
+
+const SPLIT_MSETEX: &str = "
+    MSETEX 4 a 1 cache:a 2 cache:e 3 cache:a 4 EXAT 9000000000 ; MGET a cache:a cache:e ; EXPIRETIME cache:e
+    1 ; 1 4 3 ; 9000000000
+    MSETEX 3 cache:a NX cache:e XX cache:c 1 KEEPTTL ; MGET cache:a cache:e ; EXPIRETIME cache:a ; TTL cache:c
+    1 ; NX XX ; 9000000000 ; -1
+    MULTI ; MSETEX 2 cache:a 5 cache:e 6 EXAT 9000000001 ; INCR cache:e ; EXPIRETIME cache:a ; EXEC
+    OK ; 1 7 9000000001
+    MSETEX 2 cache:a 0 cache:e 0 EX 0 ; MSETEX 2 cache:a 0 cache:e 0 b ; MGET cache:a cache:e
+    ERR invalid expire time in 'msetex' command ; ERR syntax error ; 5 7
+    MULTI ; MSETEX 2 cache:a 0 cache:e 0 EX ; EXEC ; MGET cache:a cache:e
+    OK ; ERR syntax error ; 5 7
+    MSETEX 2 cache:c 1 cache:d 1 NX ; MULTI ; MSETEX 2 cache:c 1 cache:d 1 EX 9 xx ; EXEC
+    <apart> ; OK ; <apart> ; <aborted>";
 
 const MISTAKES: &str = "
     MULTI ; SET cache:a 1 ; SET cache:e 1 ; GET ; EXEC ; DBSIZE
@@ -99,6 +118,21 @@ const SCRIPTS: &str = r#"
     EVAL return(redis.call('INCR','cache:{t}2')) 1 cache:{t}1
     1"#;
 
+/// `cache:{3560}` lies in the key slot behind the home keys. Which keys exist must not matter to a refusal.
+const HOME_SCANS: &str = "
+    MULTI ; KEYS ca* ; EXEC ; MULTI ; SCAN 0 ; EXEC ; MULTI ; SCAN 0 MATCH job* MATCH [a-c]ache:1 ; EXEC
+    OK ; <discarded> 'keys' <ruled out> ; OK ; <discarded> 'scan' <ruled out> ; OK ; <discarded> 'scan' <ruled out>
+    MSET job:1 1 cache 1 cache:{3560} 1 cache:c 1 ; EVAL return(redis.call('KEYS','job:*')) 0
+    OK ; job:1
+    MULTI ; RENAME job:1 job:2 ; KEYS job:* ; SCAN 0 MATCH job:* ; KEYS ????e ; KEYS [^c]* ; SCAN x ; EXEC
+    OK ; OK job:2 0 job:2 cache job:2 ERR invalid cursor
+    EVAL return(redis.call('SCAN',0,'MATCH','job:*','COUNT',2)) 1 a ; MULTI ; SCAN 2097152 MATCH job:* ; PING ; EXEC
+    0 job:2 ; OK ; 0  PONG
+    MULTI ; GET cache:c ; KEYS job:* ; EXEC ; EVAL return(redis.pcall('KEYS','job:*')) 1 cache:c
+    OK ; <discarded> 'keys' <ruled out> ; ERR 'keys' <ruled out>
+    MULTI ; DBSIZE ; EXEC
+    OK ; <discarded> 'dbsize' <ruled out>";
+
 const WHOLE_KEYSPACE: &str = "
     TS.ADD b 1 1 LABELS kind van ; TS.ADD cache:e 1 2 LABELS kind van ; TS.QUERYINDEX kind=van
     1 ; 1 ; b cache:e
@@ -124,6 +158,37 @@ fn spread_has_the_same_rules_at_the_home_leader_another_node_and_a_proxy() {
 #[test]
 fn spread_has_the_same_rules_with_one_group() {
     check_rules(&Cluster::start(1, SPREAD).nodes[0]);
+}
+
+#[test]
+fn a_script_at_home_scans_and_deletes_its_own_keys_in_steps_and_reads_no_spread_key() {
+    let cluster = Cluster::start(1, &[SPREAD, &["--groups", "3"]].concat());
+    let client = &mut connect(&cluster.nodes[0]);
+    for prefix in ["job:", "other:", "cache:", "cache:{3560}"] {
+        let pairs: Vec<_> = (0..100).map(|number| format!("{prefix}{number} 1")).collect();
+        check(client, &format!("MSET {}", pairs.join(" ")), &["OK"]);
+    }
+    let script = "local step = redis.call('SCAN', ARGV[1], 'MATCH', 'job:*', 'COUNT', 20)
+        for _, key in ipairs(step[2]) do redis.call('DEL', key) end return {step[1], #step[2]}";
+    let (mut cursor, mut counts) = ("0".to_owned(), Vec::new());
+    while counts.is_empty() || cursor != "0" {
+        let reply = client.call(&["EVAL", script, "1", "job:list", &cursor]).unwrap();
+        cursor = reply.items()[0].text();
+        counts.push(reply.items()[1].text().parse::<usize>().unwrap());
+    }
+    assert!(counts.iter().sum::<usize>() == 100 && (2..=10).contains(&counts.len()), "{counts:?}");
+    check(client, "DBSIZE", &["300"]);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn msetex_is_split_only_when_every_leader_knows_its_parts() {
+    let mut cluster = Cluster::prepare(1, SPREAD);
+    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "5");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let replies = run(&mut connect(&cluster.nodes[0]), "MSETEX 2 cache:a 1 cache:e 1 ; DBSIZE");
+    assert!(replies.contains("feature level 6") && replies.ends_with(" ; 0"), "{replies}");
 }
 
 #[test]

@@ -24,6 +24,19 @@ pub fn matches_ignoring_case(pattern: &[u8], string: &[u8], steps: &mut usize) -
     matches_by(pattern, string, steps, |byte| byte.to_ascii_lowercase())
 }
 
+/// Whether `pattern` may match a string that begins with `prefix`. § False only if it can match none. The caller bounds
+/// the pattern's length, of which this looks at each byte once.
+pub fn reaches_prefix(mut pattern: &[u8], prefix: &[u8]) -> bool {
+    for byte in prefix {
+        if pattern.first() == Some(&b'*') {
+            return true;
+        }
+        let (true, length) = match_one(pattern, *byte, &|byte| byte) else { return false };
+        pattern = &pattern[length..];
+    }
+    true
+}
+
 fn matches_by(pattern: &[u8], string: &[u8], steps: &mut usize, fold: impl Fn(u8) -> u8) -> Result<bool, WireError> {
     let (mut at, mut from) = (0, 0);
     // Where to go on after a mismatch: the pattern behind the last `*`, and the string one byte further than last time.
@@ -118,6 +131,16 @@ mod tests {
 
     fn is_match(pattern: &[u8], string: &[u8]) -> bool {
         matches(pattern, string, &mut { STEPS_MAX }).unwrap()
+    }
+
+    #[test]
+    fn a_pattern_reaches_a_prefix_exactly_if_it_matches_some_string_with_it() {
+        for pattern in ["*", "a*", "ab", "ab?", "abc*", "?b*", "[a-c][^a]", r"\a\b*", "a*z"] {
+            assert!(reaches_prefix(pattern.as_bytes(), b"ab"), "{pattern}");
+        }
+        for pattern in ["", "a", "?", "b*", "ac*", "Ab*", "[^a]*", r"\*b", r"a\?", "a[b", "[ab"] {
+            assert_eq!(reaches_prefix(pattern.as_bytes(), b"ab"), is_match(pattern.as_bytes(), b"ab"), "{pattern}");
+        }
     }
 
     #[test]

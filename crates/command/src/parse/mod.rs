@@ -17,6 +17,7 @@ pub use expire_time::ExpireUnit;
 pub use float80::Float80;
 pub use glob::{
     STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches, matches_ignoring_case as glob_matches_ignoring_case,
+    reaches_prefix as glob_reaches_prefix,
 };
 pub use number::{IntegerText, database_argument, integer_argument, parse_integer};
 pub use pop::{MultiPop, blocking_multi_pop_keys, count_from, multi_pop_keys, pop_count};

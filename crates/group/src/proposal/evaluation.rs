@@ -68,6 +68,8 @@ pub struct Evaluation<'a> {
     needs_plan: bool,
     /// Whether any key is due at the entry's stamp. `None` until a command has read the whole keyspace.
     has_due_keys: Option<bool>,
+    /// The source has been found to own every slot.
+    owns_all: bool,
     /// The writes so far.
     chunk: Chunk,
     /// The number and the bytes of the ops that belong to finished requests.
@@ -167,6 +169,7 @@ impl<'a> Evaluation<'a> {
             may_plan: false,
             needs_plan: false,
             has_due_keys: None,
+            owns_all: false,
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,

@@ -5,7 +5,7 @@
 //! keyspaces order their keys by the same hash, so a cursor is that of the source.
 
 use bytes::Bytes;
-use kvorum_protocol::slot::KEY_SLOT_COUNT;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 
 use crate::dice::Dice;
 use crate::entry::Entry;
@@ -23,16 +23,24 @@ const SEARCHED_AT_ONCE: usize = 16;
 pub struct MergedKeys<'a> {
     source: &'a Keyspace,
     scratch: &'a Scratch,
+    /// Scans begin and end in the home key slot.
+    is_at_home: bool,
 }
 
 impl Scratch {
     #[doc(hidden)]
     pub fn merged_with<'a>(&'a self, source: &'a Keyspace) -> MergedKeys<'a> {
-        MergedKeys { source, scratch: self }
+        MergedKeys { source, scratch: self, is_at_home: false }
     }
 }
 
 impl MergedKeys<'_> {
+    /// Confines [`Self::scan`] to the home keys of `--spread`.
+    #[must_use]
+    pub fn at_home(self) -> Self {
+        Self { is_at_home: true, ..self }
+    }
+
     /// See [`Keyspace::cursor_tag`].
     pub fn cursor_tag(self) -> u32 {
         self.source.cursor_tag()
@@ -51,22 +59,35 @@ impl MergedKeys<'_> {
         count: usize,
         visit: &mut dyn FnMut(&[u8], Entry<'_>),
     ) -> ScanCursor {
-        let Self { source, scratch } = self;
-        if scratch.has_all {
-            return scratch.keyspace.scan_database(database, cursor, |_| true, count, visit);
+        let Self { source, scratch, is_at_home } = self;
+        let is_read = |key_slot| !is_at_home || key_slot == KeySlot::HOME;
+        let next = if scratch.has_all {
+            scratch.keyspace.scan_database(database, cursor, is_read, count, visit)
+        } else {
+            let next = source.scan_database(database, cursor, is_read, count, &mut |key, entry| {
+                if !scratch.holds_hash(entry.bucket().key_slot, entry.record().hash) {
+                    visit(key, entry);
+                }
+            });
+            // Other requests of the entry may have written spread keys.
+            scratch.keyspace.scan_between(database, [cursor, next], &mut |key, entry| {
+                if is_read(entry.bucket().key_slot) {
+                    visit(key, entry);
+                }
+            });
+            next
+        };
+        // The home key slot is the first, so a cursor in any other lies behind it.
+        if is_at_home && next.0 >= ScanCursor::at(KeySlot::HOME.index() + 1, 0).0 {
+            ScanCursor::default()
+        } else {
+            next
         }
-        let next = source.scan_database(database, cursor, |_| true, count, &mut |key, entry| {
-            if !scratch.holds_hash(entry.bucket().key_slot, entry.record().hash) {
-                visit(key, entry);
-            }
-        });
-        scratch.keyspace.scan_between(database, [cursor, next], visit);
-        next
     }
 
     /// Like [`Keyspace::random_key_of`].
     pub fn random(self, database: u8, seed: u64, time: Time) -> Option<Bytes> {
-        let (Self { source, scratch }, mut dice) = (self, Dice::new(seed));
+        let (Self { source, scratch, .. }, mut dice) = (self, Dice::new(seed));
         let count = Some(self.count(database) as usize).filter(|count| *count > 0)?;
         let drawn = if dice.below(count) < scratch.keyspace.key_counts(database).keys as usize {
             scratch.keyspace.random_key_of(database, dice.roll(), time)

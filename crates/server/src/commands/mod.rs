@@ -39,7 +39,7 @@ pub use peer_answers::answer_peers;
 pub use peer_questions::{Question, ask_within};
 pub use pubsub::refusal_to_listener;
 pub use run::{run, run_at_top_level, run_barrier, runs_inline};
-pub use scan::{keys_at, scan_at};
+pub use scan::{keys_at, scan_at, scan_pattern};
 pub use scripts::function::reset_libraries;
 pub use scripts::{fetch_scripts, lacks_scripts};
 pub use search::replay_index_edit;

@@ -107,6 +107,11 @@ async fn scan_cluster(
     Ok(Slice { keys, next: cursor_of(tag_in(next).into(), next, tag_in(next)) })
 }
 
+/// The pattern of a SCAN, if it has one.
+pub fn scan_pattern<'a>(args: &Args<'a>) -> Result<Option<&'a [u8]>, WireError> {
+    parse(args).map(|options| options.filter.pattern)
+}
+
 /// SCAN inside a transaction or script, on the one group's keys as of the stamp.
 pub fn scan_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let scanned = parse(args).and_then(|ScanOptions { cursor, count, filter }| {

@@ -265,7 +265,7 @@ impl Running<'_, '_> {
         let abort = |error: WireError| Interruption::Refused(TransactionError::AbortedBy(error.into()).into());
         let is_script = match row.run {
             Run::Node(command) if is_whole_keyspace(command) => {
-                return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
+                return self.check_whole(row, &args).map(|()| Step::Whole(command)).map_err(abort);
             }
             Run::Node(NodeCommand::Eval(_)) => true,
             Run::Node(NodeCommand::Publish(kind)) => {

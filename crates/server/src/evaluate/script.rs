@@ -284,7 +284,7 @@ impl ScriptHost<'_, '_, '_> {
                 self.running.keyed(target, args, reply)?;
             }
             Run::Node(command) if is_whole_keyspace(command) => {
-                self.running.check_whole(row)?;
+                self.running.check_whole(row, args)?;
                 self.running.whole(command, args, reply)?;
             }
             Run::Node(command) => self.run_on_node(row, command, args, reply)?,

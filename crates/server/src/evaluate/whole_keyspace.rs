@@ -1,14 +1,19 @@
 //! KEYS, SCAN, RANDOMKEY, DBSIZE and the flushes inside a transaction or script, where they see its earlier writes.
+//!
+//! They need a single group. With `--spread`, a request at home may run KEYS and SCAN for home keys.
 
-use kvorum_command::{Flag, NodeCommand, Row, TransactionError, WireError};
+use kvorum_command::{Flag, NodeCommand, Row, TransactionError, WireError, glob_reaches_prefix};
 use kvorum_keyspace::Time;
-use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::random;
 
-use crate::commands::{is_flush_mode, keys_at, scan_at};
+use crate::commands::{is_flush_mode, keys_at, scan_at, scan_pattern};
 use crate::evaluate::run::{Interruption, Place, Running};
 use crate::leader::refusal_of_flush;
+
+/// A pattern is compared with every prefix, perhaps on the group's worker. A longer one is refused.
+const HOME_PATTERN_BYTES_MAX: usize = 4096;
 
 pub fn is_whole_keyspace(command: NodeCommand) -> bool {
     use NodeCommand::{Dbsize, Flushall, Flushdb, Keys, Randomkey, Scan};
@@ -17,7 +22,10 @@ pub fn is_whole_keyspace(command: NodeCommand) -> bool {
 
 impl Running<'_, '_> {
     /// § An entry belongs to one group. With several, these commands would silently miss the keys of the others.
-    pub fn check_whole(&self, row: &'static Row) -> Result<(), WireError> {
+    pub fn check_whole(&self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
+        if self.place.as_ref().is_none_or(|place| place.key_slot == KeySlot::HOME) && lists_only_home_keys(row, args) {
+            return Ok(());
+        }
         if !self.caller.shared.has_single_group() {
             return Err(self.caller.shared.advise(TransactionError::NeedsSingleGroup(row.name).into()));
         }
@@ -26,11 +34,13 @@ impl Running<'_, '_> {
     }
 
     pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        let (any_key_slot, reply_room) = (KeySlot::new(0).expect("0 is a key slot"), self.reply_room());
-        let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(any_key_slot))?;
+        let reply_room = self.reply_room();
+        // With a single group, any key slot will do.
+        let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(KeySlot::HOME))?;
         let (database, stamp) = (self.database, evaluation.stamp());
         if !matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) {
-            let Ok(all) = evaluation.merged_keys() else { return Err(self.interruption()) };
+            let keys = if Spread::is_on() { evaluation.merged_home_keys() } else { evaluation.merged_keys() };
+            let Ok(all) = keys else { return Err(self.interruption()) };
             reply.set_meter(reply_room);
             if command == NodeCommand::Keys {
                 keys_at(all, (database, stamp), args, reply);
@@ -53,5 +63,21 @@ impl Running<'_, '_> {
             WireError::Syntax.reply(reply);
         }
         Ok(())
+    }
+}
+
+/// With `--spread`: whether the command is a KEYS or SCAN whose pattern can match no spread key. § That depends only on
+/// the pattern and the prefixes, never on which keys exist or where their slots lie.
+fn lists_only_home_keys(row: &Row, args: &Args<'_>) -> bool {
+    let Some(spread) = Spread::in_force() else { return false };
+    let stays_home = |pattern: &[u8]| {
+        pattern.len() <= HOME_PATTERN_BYTES_MAX
+            && !spread.prefixes().iter().any(|prefix| glob_reaches_prefix(pattern, prefix.as_bytes()))
+    };
+    match row.name {
+        "keys" => stays_home(&args[1]),
+        // A malformed SCAN lists nothing, and answers with its own error.
+        "scan" => scan_pattern(args).ok().is_none_or(|pattern| pattern.is_some_and(stays_home)),
+        _ => false,
     }
 }

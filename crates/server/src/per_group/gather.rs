@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use crate::client::{Session, offload_if_long};
 use crate::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::per_group::asking::ask_each;
-use crate::per_group::keyed::Merge;
+use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, decode_answer};
 use crate::state::Shared;
 

@@ -1,11 +1,11 @@
-//! One group's part of MGET, JSON.MGET, MSET, TS.MADD, DEL, UNLINK, EXISTS or TOUCH.
+//! One group's part of MGET, JSON.MGET, MSET, MSETEX, TS.MADD, DEL, UNLINK, EXISTS or TOUCH.
 //!
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
 //! atomic.
 
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::OpWriter;
-use kvorum_command::{Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
+use kvorum_command::{Job, OpCode, ReadOutcome, Run, Target, WireError};
 use kvorum_group::{Chunk, ChunkOutcome, Group, NoLeader};
 use kvorum_keyspace::{Marking, Time};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
@@ -14,22 +14,10 @@ use tokio::time::Instant;
 
 use crate::client::{Admitted, Session};
 use crate::leader::refusal_at;
+use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
-use crate::state::{ADMITTED_BYTES_MIN, Refusal, Reservation, Shared, Use};
-
-/// How the replies of a command's parts are merged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Merge {
-    /// An array with one value for each key.
-    Values,
-    /// The same, for a command whose last word is a path, which every part gets.
-    ValuesAtPath,
-    /// An array with an integer or an error for each sample.
-    Samples,
-    Sum,
-    Ok,
-}
+use crate::state::{ADMITTED_BYTES_MIN, Refusal, Reservation, Shared};
 
 /// Why a question has no answer.
 #[derive(Debug)]
@@ -60,52 +48,6 @@ impl From<ReadAllError> for Failure {
     }
 }
 
-impl Merge {
-    /// `None` for a command that cannot be split. Those that can treat each key independently of the others.
-    pub fn of(row: &Row) -> Option<Self> {
-        match row.name {
-            "mget" => Some(Self::Values),
-            "json.mget" => Some(Self::ValuesAtPath),
-            "del" | "unlink" | "exists" | "touch" => Some(Self::Sum),
-            "ts.madd" => Some(Self::Samples),
-            "mset" => Some(Self::Ok),
-            _ => None,
-        }
-    }
-
-    /// The number of words that belong to each key, the key included.
-    pub fn words_per_key(self) -> usize {
-        match self {
-            Self::Values | Self::ValuesAtPath | Self::Sum => 1,
-            Self::Ok => 2,
-            Self::Samples => 3,
-        }
-    }
-
-    /// The lowest feature level at which every leader knows how to answer a part.
-    pub(crate) fn level(self) -> u16 {
-        match self {
-            Self::Values | Self::Sum | Self::Ok => 1,
-            Self::ValuesAtPath | Self::Samples => 4,
-        }
-    }
-
-    /// The words of the same command with only the keys of these slots.
-    pub fn part<'a>(self, args: &Args<'a>, slots: &SlotSet) -> Vec<&'a [u8]> {
-        let (keyed_end, width) = (args.len() - usize::from(self == Self::ValuesAtPath), self.words_per_key());
-        let kept = (1..keyed_end).step_by(width).filter(|key| slots.contains_key(&args[*key]));
-        let places = (0..1).chain(kept.flat_map(|key| key..key + width)).chain(keyed_end..args.len());
-        places.filter_map(|place| args.get(place)).collect()
-    }
-
-    /// Waits for room for the parts of a command: a copy of its words, and the lists from which they are built.
-    pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), WireError> {
-        let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
-        // The request's grant is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
-        shared.clients.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
-    }
-}
-
 /// Runs the command on its keys in the slots that the group owns now. Keys of a slot that is being handed to another
 /// group are left out, so that a long run of moves cannot hold up a command with many keys.
 pub(super) async fn run_command(
@@ -122,7 +64,7 @@ pub(super) async fn run_command(
         *args
     } else {
         Merge::admit_parts(row, args, shared).await?;
-        part.insert(OwnedArgs::from_words(&merge.part(args, &slots))).args()
+        part.insert(merge.part(args, &slots, |words| OwnedArgs::from_words(words))).args()
     };
     if !row.accepts(args.len()) {
         // The group owns none of the keys any more.

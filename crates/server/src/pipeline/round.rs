@@ -77,7 +77,8 @@ impl<'a> Rounds<'a> {
         };
         if *is_joint && !shared.has_single_group() {
             let error = shared.advise(WireError::CrossSlot);
-            let is_split = !shared.config.cluster_enabled && is_splittable(request.row, &error);
+            let is_split = !shared.config.cluster_enabled
+                && request.commands().first().is_some_and(|own| is_splittable(request.row, &own.args.args(), &error));
             *first = if is_split { State::Split(request.row) } else { refused(request, &error, session) };
             return Ok(());
         }

@@ -141,7 +141,7 @@ impl Pipeline<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
-            Err(error) if Spread::is_on() && is_splittable(row, &error) => {
+            Err(error) if Spread::is_on() && is_splittable(row, args, &error) => {
                 let mix = KeyMix::of(kvorum_command::keys_of(row, args));
                 if mix.has_home() {
                     return Err(mix.error());

@@ -24,6 +24,8 @@ use crate::per_group::Merge;
 
 /// What a step takes here and as a queued command, beside its words.
 const STEP_BYTES: usize = 192;
+/// What a word that every step repeats takes beside its bytes.
+const WORD_BYTES: usize = 8;
 
 pub(super) struct Division {
     whole: Arc<Request>,
@@ -52,8 +54,8 @@ impl Division {
     pub fn bytes_of(whole: &Request) -> usize {
         let added = whole.commands().iter().filter_map(|command| {
             let (merge, args) = (merge_of(command)?, command.args.args());
-            let path_bytes = if merge == Merge::ValuesAtPath { args[args.len() - 1].len() } else { 0 };
-            Some(args.len() / merge.words_per_key() * (STEP_BYTES + path_bytes))
+            let repeated_bytes: usize = merge.repeated_words(&args).iter().map(|word| WORD_BYTES + word.len()).sum();
+            Some(merge.key_places(&args).len() * (STEP_BYTES + repeated_bytes))
         });
         whole.bytes + added.sum::<usize>()
     }
@@ -76,9 +78,7 @@ impl Division {
                     error.reply(&mut reply);
                     steps.push(Step { reply: reply.take(), ..step(0, key) });
                 }
-                (Some(_), _) => {
-                    steps.extend(kvorum_command::key_positions(row, args.len()).map(|at| step(at, &args[at])))
-                }
+                (Some(merge), _) => steps.extend(merge.key_places(&args).map(|at| step(at, &args[at]))),
             }
         }
         let open_count = steps.iter().filter(|step| step.reply.is_empty()).count();
@@ -164,10 +164,7 @@ impl Division {
         let (Queued { row, args }, key_at) = (&self.whole.commands()[step.command], step.key_at as usize);
         let args = args.args();
         let Some(merge) = Merge::of(row).filter(|_| key_at > 0) else { return Queued::new(row, &args) };
-        let path = (merge == Merge::ValuesAtPath).then(|| args.len() - 1);
-        let words: Vec<&[u8]> =
-            (0..1).chain(key_at..key_at + merge.words_per_key()).chain(path).map(|at| &args[at]).collect();
-        Queued { row, args: OwnedArgs::from_words(&words) }
+        merge.with_keys(&args, std::iter::once(key_at), |words| Queued { row, args: OwnedArgs::from_words(words) })
     }
 }
 
@@ -177,7 +174,7 @@ fn merge_of(Queued { row, args }: &Queued) -> Option<Merge> {
 }
 
 fn check(Queued { row, args }: &Queued, merge: Merge) -> Result<(), WireError> {
-    if !(args.args().len() - 1).is_multiple_of(merge.words_per_key()) {
+    if !merge.has_whole_keys(&args.args()) {
         return Err(WireError::WrongArity(row.name));
     }
     kvorum_command::key_slots_of(row, &args.args()).map(drop)
@@ -188,7 +185,7 @@ fn join(merge: Option<Merge>, steps: &[Step], reply: &mut Reply) {
     let replies = || steps.iter().map(|step| &step.reply[..]);
     match merge {
         _ if let Some(error) = replies().find(|one| one.starts_with(b"-")) => reply.append_raw(error),
-        None | Some(Merge::Ok) => reply.append_raw(&steps[0].reply),
+        None | Some(Merge::Ok | Merge::Counted) => reply.append_raw(&steps[0].reply),
         Some(Merge::Sum) => reply.integer(replies().filter_map(|one| parse_integer(one[1..].trim_ascii_end())).sum()),
         Some(Merge::Values | Merge::ValuesAtPath | Merge::Samples) => {
             reply.array(steps.len());

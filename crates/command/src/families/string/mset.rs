@@ -99,6 +99,12 @@ fn pair_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
     if count > args.len() / 2 { Err(WireError::TooFewPairs) } else { Ok(count) }
 }
 
+/// Whether MSETEX with these options sets each key whatever the others hold, so that it can be split.
+pub fn msetex_is_unconditional(options: &Args<'_>) -> bool {
+    // With a syntax error, every part fails alike.
+    Options::parse(options.iter(), Form::Msetex).ok().is_none_or(|options| !options.has(NX | XX))
+}
+
 fn msetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let count = pair_count(&mut args)?;
     let options = Options::parse(args.clone().skip(2 * count), Form::Msetex)?;

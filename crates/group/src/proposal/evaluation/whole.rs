@@ -15,6 +15,14 @@ impl Evaluation<'_> {
         Ok(self.scratch.merged_with(self.source))
     }
 
+    /// Like [`Self::merged_keys`], for a scan of the home keys. The group need not own any other slot.
+    #[doc(hidden)]
+    pub fn merged_home_keys(&mut self) -> Result<MergedKeys<'_>, NotOwned> {
+        self.source.owns(KeySlot::HOME.slot()).then_some(()).ok_or(NotOwned)?;
+        self.begin_listing()?;
+        Ok(self.scratch.merged_with(self.source).at_home())
+    }
+
     /// All keys as they are now, as one keyspace. Each later write of the entry has to copy its key's sub-table.
     pub fn whole(&mut self) -> Result<&Keyspace, NotOwned> {
         self.begin_reading_all()?;
@@ -55,10 +63,15 @@ impl Evaluation<'_> {
 
     /// A script may call SCAN a million times, so the source is checked only once.
     fn begin_reading_all(&mut self) -> Result<(), NotOwned> {
+        self.owns_all = self.owns_all || Slot::all().all(|slot| self.source.owns(slot));
+        self.owns_all.then_some(()).ok_or(NotOwned)?;
+        self.begin_listing()
+    }
+
+    fn begin_listing(&mut self) -> Result<(), NotOwned> {
         self.begin_long_work()?;
         self.reserve(0)?;
         if self.has_due_keys.is_none() {
-            Slot::all().all(|slot| self.source.owns(slot)).then_some(()).ok_or(NotOwned)?;
             let mut due = Vec::new();
             self.source.collect_due_keys(self.stamp(), 1, &mut KeySlot::of_key(b""), &mut due);
             self.has_due_keys = Some(!due.is_empty());

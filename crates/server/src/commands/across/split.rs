@@ -1,5 +1,5 @@
-//! MGET, JSON.MGET, MSET, TS.MADD, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group,
-//! and one merged reply.
+//! MGET, JSON.MGET, MSET, MSETEX, TS.MADD, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each
+//! group, and one merged reply.
 
 use bytes::Bytes;
 use kvorum_command::{Row, Run, WireError, parse_integer};
@@ -54,7 +54,7 @@ async fn answer_within_room(
 async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WriteError> {
     let merge = Merge::of(row).expect("the command is splittable");
     // § A malformed command is refused before any part of it runs.
-    if !(args.len() - 1).is_multiple_of(merge.words_per_key()) {
+    if !merge.has_whole_keys(args) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
     let (needed, current) = (merge.level(), context.shared.replication.replicas.topology().level());
@@ -64,7 +64,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     Merge::admit_parts(row, args, context.shared).await.map_err(WriteError::Refused)?;
     let slots =
         kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
-    let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
+    let words = |slots: SlotSet| merge.part(args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
         read_slots(context.shared, context.session, (row, args), slots, words).await.map_err(WriteError::Refused)?
     } else {
@@ -73,6 +73,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     let keys = || kvorum_command::keys_of(row, args).collect::<Vec<_>>();
     match merge {
         Merge::Ok => context.reply.ok(),
+        Merge::Counted => context.reply.append_raw(&parts.first().ok_or(WriteError::Unknown)?.value),
         // The parts have happened, so an error would be untrue.
         Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
         Merge::Samples => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
