@@ -17,7 +17,9 @@ pub enum ApiError {
     Forbidden(String),
     #[error("there is no such key")]
     NoSuchKey,
-    #[error("below /api/v1/ there are cluster, slots, traffic, events, hottest-keys, largest-keys and keys/KEY")]
+    #[error(
+        "below /api/v1/ there are cluster, slots, traffic, events, hottest-keys, largest-keys, refused-keys and keys/KEY"
+    )]
     NoSuchRoute,
     #[error("the methods for this path are {0}")]
     Method(&'static str),

@@ -9,9 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture};
-use kvorum_protocol::slot::Slot;
+use kvorum_command::acl::Permissions;
+use kvorum_protocol::slot::{Slot, Spread};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_server::{Shared, TrafficSample, traffic_everywhere};
+use kvorum_server::{Shared, TrafficSample, spread_refusals, traffic_everywhere};
 use kvorum_topology::Topology;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -63,8 +64,11 @@ impl Latest {
 }
 
 async fn cluster(shared: Arc<Shared>) -> Value {
-    let status = shared.replication.reports.status().await;
+    let counting =
+        async { if Spread::is_on() { Some(spread_refusals(&Permissions::none(), &shared).await.count) } else { None } };
+    let (status, refusal_count) = tokio::join!(shared.replication.reports.status(), counting);
     let mut report = json!(status);
+    refusal_count.into_iter().for_each(|count| report["spread"]["refusals"] = json!(count));
     report["health"] = json!(Verdict::of(&status));
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
     report["pair_summary"] = json!(status.pair.as_ref().map(super::status_table::pair_text));

@@ -1,4 +1,4 @@
-//! POST on `/api/v1/hottest-keys` and `/api/v1/largest-keys`: the status page's two tables of keys.
+//! POST on `/api/v1/hottest-keys`, `largest-keys` and `refused-keys`: the status page's tables of keys.
 //!
 //! § Unlike the other reports these hold key names. The visitor logs in as an ordinary client does, needs the commands
 //! that give the same information, and sees only keys that its user may read. Nothing is cached between visitors.
@@ -12,7 +12,7 @@ use hyper::{Method, StatusCode};
 use kvorum_command::acl::{DEFAULT_USER, Permissions};
 use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::metrics::NodeMetrics;
-use kvorum_server::{GatewayPeer, KeyName, Shared, hottest_keys, largest_keys};
+use kvorum_server::{GatewayPeer, KeyName, Shared, hottest_keys, largest_keys, spread_refusals};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -29,6 +29,7 @@ const SURVEYS_AT_ONCE: usize = 4;
 pub enum Table {
     Hottest,
     Largest,
+    Refused,
 }
 
 pub struct TopKeys {
@@ -40,6 +41,7 @@ impl Table {
         match path {
             "/api/v1/hottest-keys" => Some(Self::Hottest),
             "/api/v1/largest-keys" => Some(Self::Largest),
+            "/api/v1/refused-keys" => Some(Self::Refused),
             _ => None,
         }
     }
@@ -48,6 +50,7 @@ impl Table {
         match self {
             Self::Hottest => &["hotkeys|start", "hotkeys|get"],
             Self::Largest => &["scan", "memory|usage"],
+            Self::Refused => &["scan"],
         }
     }
 
@@ -124,6 +127,7 @@ impl TopKeys {
         Ok(match table {
             Table::Hottest => hottest(&permissions, shared).await,
             Table::Largest => largest(&permissions, shared).await,
+            Table::Refused => json!(spread_refusals(&permissions, shared).await),
         })
     }
 }

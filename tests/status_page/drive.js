@@ -66,13 +66,18 @@ async function fitsADarkPhone() {
 async function showsMarkupAsText() {
   const what = '<b>bold</b> &amp;';
   const cluster = await page.evaluate(async () => (await fetch('api/v1/cluster')).json());
-  const spread = { prefixes: [what], home_group: 1, home_keys: 1234, spread_keys: null };
+  const spread = { prefixes: [what], home_group: 1, home_keys: 1234, spread_keys: null, refusals: 3 };
   assert.ok(await page.locator('#spread-card').isHidden());
   await page.route('**/cluster', (route) => route.fulfill({ json: { ...cluster, spread } }));
   await page.route('**/events', (route) => route.fulfill({ json: { events: [{ time_ms: 0, what, why: what }] } }));
   await see('#events li', `${what} · ${what}`);
   await see('#spread .key', what);
   await see('#spread tr:has-text("At home")', '1,234');
+  await see('#spread-note', '3 requests');
+  const refused = { count: 3, last: { time_ms: 0, error: what } };
+  await page.route('**/refused-keys', (route) => route.fulfill({ json: refused }));
+  await page.getByRole('button', { name: 'Find keys' }).click();
+  await see('#refused:visible .key', what);
   await page.unroute('**/events');
   await page.unroute('**/cluster');
 }

@@ -68,7 +68,7 @@ pub use backup::run_saves;
 pub use client::notify_clients;
 pub use commands::{
     REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit,
-    reset_libraries, traffic_everywhere,
+    reset_libraries, spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
 pub use net::SimulatedConnection;

@@ -26,6 +26,7 @@ export interface Spread {
   home_bytes: number | null;
   spread_keys: number | null;
   spread_bytes: number | null;
+  refusals: number;
 }
 
 export interface Health {
@@ -120,4 +121,9 @@ export interface LargestKeys {
   keys_scanned: number;
   keys_skipped: number;
   groups_not_covered: number[];
+}
+
+export interface RefusedKeys {
+  count: number;
+  last: { time_ms: number; error: string } | null;
 }

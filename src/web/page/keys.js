@@ -1,11 +1,11 @@
-// The tables of the hottest and the largest keys. They are made only on request, and a password stays in its field.
+// The tables of the hottest, largest and refused keys. They are made only on request, and a password stays in its field.
 
-/** @import { HottestKeys, Key, LargestKeys } from './api.js' */
+/** @import { HottestKeys, Key, LargestKeys, RefusedKeys } from './api.js' */
 import { byId, element } from './dom.js';
-import { bytes, count, plural, time } from './format.js';
+import { bytes, count, day, plural, time } from './format.js';
 import { showTable } from './tables.js';
 
-/** @typedef {{ hottest: HottestKeys, largest: LargestKeys }} Reports */
+/** @typedef {{ hottest: HottestKeys, largest: LargestKeys, refused: RefusedKeys }} Reports */
 /** @typedef {{ headings: string[], rows: (Node | string)[][], notes: string[] }} Table */
 
 const ANSWER_MS_MAX = 20_000;
@@ -21,7 +21,10 @@ export async function findKeys(event) {
   const isAnonymous = !input('user').value && !input('password').value;
   byId('find-keys').toggleAttribute('disabled', true);
   showStatus('', 'Counting and scanning…');
-  const statuses = await Promise.all([fill('hottest', hottest, isAnonymous), fill('largest', largest, isAnonymous)]);
+  const filling = [fill('hottest', hottest, isAnonymous), fill('largest', largest, isAnonymous)];
+  byId('refused-part').hidden = byId('spread-card').hidden;
+  if (!byId('refused-part').hidden) filling.push(fill('refused', refused, isAnonymous));
+  const statuses = await Promise.all(filling);
   byId('find-keys').toggleAttribute('disabled', false);
   const needsLogin = statuses.includes(UNAUTHORIZED);
   if (needsLogin || statuses.includes(FORBIDDEN)) byId('login').hidden = false;
@@ -93,6 +96,14 @@ function largest({ keys, keys_scanned, keys_skipped, groups_not_covered }) {
     notes.push(`The keys of ${groups} are left out: no leader answers, or an upgrade is under way.`);
   }
   return { headings: ['Key', 'Memory', 'Type', 'Database'], rows, notes };
+}
+
+/** @type {(report: RefusedKeys) => Table} */
+function refused({ count, last }) {
+  const rows = last ? [[`${day(last.time_ms)} ${time(last.time_ms)}`, element('code', 'key', last.error)]] : [];
+  const notes = [`The running nodes have refused ${plural(count, 'request')}.`];
+  if (count > 0 && !last) notes.push('Only a user that may read all keys sees the last one.');
+  return { headings: ['Time', 'Error'], rows, notes };
 }
 
 /** @type {(key: Key) => HTMLElement} */

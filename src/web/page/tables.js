@@ -98,6 +98,8 @@ export function showSpread({ spread }) {
     ['Spread', prefixes, 'all', optional(spread.spread_keys, count), optional(spread.spread_bytes, bytes)],
   ];
   showTable('spread', ['Place', 'Prefixes', 'Groups', 'Keys', 'Memory'], rows);
+  const refused = `Refused because of this setting: ${plural(spread.refusals, 'request')}. “Find keys” shows the last.`;
+  byId('spread-note').textContent = spread.refusals > 0 ? refused : '';
 }
 
 /** @type {(cluster: Cluster) => void} */

@@ -3,6 +3,7 @@
 mod hot_keys;
 mod node_readiness;
 mod probes;
+mod spread_refusals;
 mod status_page;
 mod user_text;
 mod verdicts;

@@ -18,6 +18,8 @@ pub struct NodeMetrics {
     pub unknown_outcomes: Counter,
     #[doc(hidden)]
     pub recovered_outcomes: Counter,
+    #[doc(hidden)]
+    pub spread_refusals: Counter,
     pub forwarded_requests: Counter,
     pub remote_sessions: Gauge,
     pub memory_resident_bytes: Gauge,
@@ -149,6 +151,7 @@ impl NodeMetrics {
             forwarded_requests: counter!(names::FORWARDED_REQUESTS),
             remote_sessions: gauge!(names::REMOTE_SESSIONS),
             recovered_outcomes: counter!(names::RECOVERED_OUTCOMES),
+            spread_refusals: counter!(names::SPREAD_REFUSALS),
             unknown_outcomes: counter!(names::UNKNOWN_OUTCOMES),
             memory_resident_bytes: gauge!(names::MEMORY_RESIDENT_BYTES),
             memory_keyspace_bytes: gauge!(names::MEMORY_KEYSPACE_BYTES),

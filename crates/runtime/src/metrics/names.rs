@@ -20,6 +20,7 @@ pub(super) const NET_INPUT_BYTES: &str = "kvorum_net_input_bytes_total";
 pub(super) const NET_OUTPUT_BYTES: &str = "kvorum_net_output_bytes_total";
 pub(super) const LIMIT_REACHED: &str = "kvorum_limit_reached_total";
 pub(super) const UNKNOWN_OUTCOMES: &str = "kvorum_unknown_outcomes_total";
+pub(super) const SPREAD_REFUSALS: &str = "kvorum_spread_refusals_total";
 pub(super) const RECOVERED_OUTCOMES: &str = "kvorum_recovered_outcomes_total";
 pub(super) const FORWARDED_REQUESTS: &str = "kvorum_forwarded_requests_total";
 pub(super) const REMOTE_SESSIONS: &str = "kvorum_remote_sessions";
@@ -149,6 +150,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (REMOTE_SESSIONS, Gauge, "Clients of other nodes whose forwarded requests this node has served."),
     (RECOVERED_OUTCOMES, Counter, "Forwarded writes that got no response, and whose outcome a replica could tell."),
     (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
+    (SPREAD_REFUSALS, Counter, "Requests that this node has refused because of the setting spread."),
     (WORKER_STRETCH_SECONDS, Gauge, "The most processor time for which one task has lately kept a worker."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
     (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),

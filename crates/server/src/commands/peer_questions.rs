@@ -68,8 +68,8 @@ impl Question {
             6
         } else if matches!(self, Self::Commits) {
             5
-        } else if matches!(self, Self::Keys(_)) {
-            4
+        } else if let Self::Keys(survey) = self {
+            survey.level()
         } else if matches!(self, Self::SentinelPort { .. }) {
             3
         } else {

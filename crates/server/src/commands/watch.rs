@@ -21,6 +21,7 @@ pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {
             if error == WireError::NoMemoryLeft || error == WireError::from(TransactionError::TooManyWatched) {
                 context.session.watched.get_or_insert_default().is_incomplete = true;
             }
+            context.shared.stats.note_spread_refusal(&error);
             error.reply(context.reply);
         }
     }

@@ -166,7 +166,10 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
             Interruption::Reroute => return Err(None),
             Interruption::Stopped(stop) if matches!(request.work, Work::Script(_)) => stop.reply(&mut reply),
             Interruption::Stopped(stop) => reply.error(&format!("EXECABORT Transaction discarded because of: {stop}")),
-            Interruption::Refused(error) => error.reply(&mut reply),
+            Interruption::Refused(error) => {
+                caller.shared.stats.note_spread_refusal(&error);
+                error.reply(&mut reply);
+            }
         }
     }
     pieces.push(Piece::Reply(reply.into_bytes()));

@@ -195,6 +195,7 @@ impl Host for ScriptHost<'_, '_, '_> {
                 return Err(self.interrupt(Interruption::Refused(error)));
             }
             Err(NotRun::Refused(error)) => {
+                self.running.caller.shared.stats.note_spread_refusal(&error);
                 error.reply(reply);
                 Verdict::Rejected
             }

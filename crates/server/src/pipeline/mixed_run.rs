@@ -218,6 +218,7 @@ impl Pipeline<'_, '_> {
         self.session.abort_transaction();
         self.shared.stats.count_error(&replies.buffer()[mark..]);
         row.into_iter().for_each(|row| self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO));
+        self.shared.stats.note_spread_refusal(error);
         if let WireError::Acl(error) = error {
             self.session.note_refusal(error, self.shared);
         }

@@ -354,7 +354,7 @@ impl Pipeline<'_, '_> {
             let failed = reply.first() == Some(&b'-');
             if failed {
                 stats.count_error(reply);
-                self.note_denied(step, began);
+                self.note_refused(step, began);
             }
             let Some((row, verdict)) = verdict(step, failed) else { continue };
             match verdict {
@@ -384,8 +384,10 @@ impl Pipeline<'_, '_> {
 
     /// Denials are recorded with their replies, because a request may be dispatched more than once.
     #[cold]
-    fn note_denied(&self, step: &Step, now: Boottime) {
-        if let Task::Refused { row: Some(row), error: WireError::Acl(error) } = &step.task {
+    fn note_refused(&self, step: &Step, now: Boottime) {
+        let Task::Refused { row: Some(row), error } = &step.task else { return };
+        self.shared.stats.note_spread_refusal(error);
+        if let WireError::Acl(error) = error {
             self.session.client.mark_active(now, self.shared.stats.number(row));
             self.session.note_refusal(error, self.shared);
         }

@@ -49,6 +49,7 @@ impl Pipeline<'_, '_> {
             Ok(Some(request)) => return Some(request),
             Ok(None) => self.show_to_monitors(index),
             Err(error) => {
+                self.shared.stats.note_spread_refusal(&error);
                 error.reply(reply);
                 // A monitor must see the end of a transaction that was aborted.
                 if matches!(row.run, Run::Node(NodeCommand::Transaction(_))) {

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use kvorum_command::{DenialReason, Row};
 use kvorum_runtime::metrics::{CommandStats, ErrorStats, NodeMetrics, WriteStages};
+use parking_lot::Mutex;
 
 use crate::stats::history::History;
 use crate::stats::replica_reads::ReplicaReads;
+use crate::stats::spread_refusals::SpreadRefusals;
 
 /// What became of one command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -48,6 +50,7 @@ pub struct Stats {
     pub(crate) evicted_clients: AtomicU64,
     pub replica_reads: ReplicaReads,
     pub(crate) write_stages: WriteStages,
+    pub(super) spread_refusals: Mutex<SpreadRefusals>,
     /// What the metrics have of `read_bytes` and `written_bytes`.
     sampled: [AtomicU64; 2],
 }
@@ -88,6 +91,7 @@ impl Default for Stats {
             evicted_clients: AtomicU64::new(0),
             replica_reads: ReplicaReads::default(),
             write_stages: WriteStages::default(),
+            spread_refusals: Mutex::default(),
             sampled: Default::default(),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! `counters` counts requests, `rates` turns counts into rates per second, `slowlog` and `latency` record slow commands
 //! and latency spikes, and `process` reads memory and CPU use from the kernel. `hot_keys` holds the sessions of
-//! HOTKEYS, which count with `heavy_keys`.
+//! HOTKEYS, which count with `heavy_keys`. `spread_refusals` remembers what `--spread` has ruled out.
 
 mod acl_log;
 mod counters;
@@ -14,6 +14,7 @@ mod process;
 mod rates;
 mod replica_reads;
 mod slowlog;
+mod spread_refusals;
 
 pub use acl_log::{AclLog, DenialContext};
 pub use counters::{Stats, Verdict};
@@ -25,3 +26,4 @@ pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
 pub use process::UsageFigures;
 pub use rates::{Baseline, PerSecond, Rates, Totals};
 pub use slowlog::{SlowCommand, SlowLog, is_secret};
+pub use spread_refusals::SpreadRefusals;

@@ -1,5 +1,5 @@
-//! Asks all servers and proxies about their hot and large keys, and answers for this node. Unlike most questions to
-//! peers, these are also asked in cluster mode.
+//! Asks all servers and proxies about their hot, large and refused keys, and answers for this node. Unlike most
+//! questions to peers, these are also asked in cluster mode.
 //!
 //! § Each node leaves out the keys that the asking user may not read. A node that gives no answer is named in the
 //! result. That includes all other nodes until the cluster is at feature level 4.
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
 use crate::commands::peer_questions::{Question, ask_within, encode};
 use crate::state::Shared;
-use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report};
+use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report, SpreadRefusals};
 
 /// How many keys the status page lists.
 pub(super) const LISTED_KEYS_MAX: usize = 20;
@@ -42,6 +42,8 @@ pub(crate) enum Survey {
     Report { owner: Owner, reader: Bytes },
     /// A `Scanned`.
     Largest { reader: Bytes },
+    /// The node's `SpreadRefusals`.
+    Refusals { reader: Bytes },
 }
 
 /// The hottest keys of the cluster, for the status page.
@@ -53,6 +55,11 @@ pub struct HottestKeys {
 }
 
 impl Survey {
+    /// The feature level that the cluster must have before this is asked.
+    pub fn level(&self) -> u16 {
+        if matches!(self, Self::Refusals { .. }) { 6 } else { 4 }
+    }
+
     /// This node's encoded answer.
     pub async fn answer(self, shared: Arc<Shared>) -> Option<Vec<u8>> {
         Some(match self {
@@ -72,6 +79,7 @@ impl Survey {
                     .ok()?
             }
             Self::Largest { reader } => encode(&largest_keys::scan_here(shared, reader).await?),
+            Self::Refusals { reader } => encode(&shared.stats.spread_refusals_for(&Permissions::decode(&reader))),
         })
     }
 
@@ -127,4 +135,12 @@ pub async fn hottest_keys(reader: &Permissions, shared: &Arc<Shared>) -> Hottest
     let mut keys = Metric::Requests.rank(rates);
     keys.truncate(LISTED_KEYS_MAX);
     HottestKeys { keys, nodes_not_covered: nodes_not_covered(&reports, shared) }
+}
+
+/// The refusals for `--spread` on all servers and proxies that answer, and the last of them if `reader` may see it.
+pub async fn spread_refusals(reader: &Permissions, shared: &Arc<Shared>) -> SpreadRefusals {
+    let survey = Survey::Refusals { reader: reader.encoded().clone() };
+    let all: Vec<SpreadRefusals> = survey.ask_everywhere(shared).await.into_values().collect();
+    let count = all.iter().map(|own| own.count).fold(0, u64::saturating_add);
+    SpreadRefusals { count, last: all.into_iter().filter_map(|own| own.last).max_by_key(|last| last.time_ms) }
 }

@@ -14,6 +14,6 @@ mod write_stages;
 
 pub use command::{info, info_at_once, lolwut, role};
 pub use figures::lookups;
-pub use key_surveys::hottest_keys;
+pub use key_surveys::{hottest_keys, spread_refusals};
 pub use largest_keys::largest_keys;
 pub use traffic::{record_traffic, traffic_everywhere};
