@@ -21,7 +21,7 @@ use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::standby::{FollowFlags, PromoteFlags, Side};
 use super::{local, moving, reset_groups};
-use crate::admin::cluster_status::cluster_status;
+use crate::admin::cluster_status::{cluster_status, locate};
 use crate::node::NodeError;
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
@@ -39,8 +39,8 @@ pub type RunNode = fn(LoadedConfig) -> Result<(), NodeError>;
     term_width = 100,
     after_help = "\
 Try it:
-  kvorum local                        a cluster of three nodes on this machine
-  redis-cli -c -p 7001 set hello world
+  kvorum local --plain                three nodes on this machine that look like one Redis
+  redis-cli -p 7004 set hello world
   kvorum cluster status --node 127.0.0.1:7001
 
 In production, run one node on each of three machines, each with its own --bind address:
@@ -104,6 +104,14 @@ enum Command {
 enum ClusterCommand {
     /// Show nodes, groups, leaders, slot ranges and replication lag.
     Status(StatusFlags),
+    /// Show a key's key slot, slot, group and leader. The key need not exist.
+    Locate {
+        #[command(flatten)]
+        node: NodeFlags,
+        /// The key's name.
+        #[arg(value_name = "KEY")]
+        name: String,
+    },
     /// List the changes made to the cluster and their reasons, oldest first.
     Events(StatusFlags),
     /// Record that a backup from `kvorum backup -` has been stored, for the metric of the last good backup.
@@ -193,13 +201,17 @@ pub struct LocalFlags {
     /// Client port of the first node; the other nodes use the next ports.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_000))]
     pub port: u16,
-    /// Directory for data and logs. Run again with the same --nodes and --port to reuse the data.
-    #[arg(long, default_value = "./kvorum-local")]
+    /// Directory for data and logs; with --plain the default is ./kvorum-plain. Run again with the same --nodes and
+    /// --port to reuse the data.
+    #[arg(long, default_value = "./kvorum-local", default_value_if("plain", "true", "./kvorum-plain"))]
     pub dir: PathBuf,
+    /// Look like one Redis server, for clients without cluster support: one group, and a proxy to connect to.
+    #[arg(long, conflicts_with = "cluster_enabled")]
+    pub plain: bool,
     /// With no, every node presents itself as one Redis server, so clients need no cluster support [default: yes].
     #[arg(long, value_enum, value_name = "YES|NO", hide_possible_values = true, ignore_case = true)]
     pub cluster_enabled: Option<YesNo>,
-    /// Spread only keys with these prefixes over the groups. May be repeated, and needs --cluster-enabled no.
+    /// Spread only keys with these prefixes over the groups. May be repeated. Needs --plain or --cluster-enabled no.
     #[arg(long, value_name = "PREFIX,...")]
     pub spread: Vec<String>,
     /// Also start a proxy, on the port after the last node's.
@@ -289,7 +301,7 @@ pub struct MoveSlotsFlags {
     #[command(flatten)]
     node: NodeFlags,
     /// Slots to move, such as 0-99,200. These are the slots 0 to 1023 of `kvorum cluster status`, not Redis's 16384 key
-    /// slots. `CLUSTER HASHSLOT key` shows a key's slot.
+    /// slots. `kvorum cluster locate KEY` shows a key's slot.
     #[arg(long, value_name = "RANGES")]
     slots: String,
     /// Number of the group to move the slots to.
@@ -337,6 +349,7 @@ impl ClusterCommand {
         match self {
             Self::Status(StatusFlags { node, .. })
             | Self::Events(StatusFlags { node, .. })
+            | Self::Locate { node, .. }
             | Self::AddNode(AddNodeFlags { node, .. })
             | Self::RemoveNode(RemoveNodeFlags { node, .. })
             | Self::ReplaceNode(ReplaceNodeFlags { node, .. })
@@ -445,6 +458,7 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
     let members = |flags: NodeFlags| Members::new(flags.node, access.clone());
     match command {
         ClusterCommand::Status(StatusFlags { node, json }) => cluster_status(&node.node, access, json),
+        ClusterCommand::Locate { node, name } => locate(&node.node, access, &name),
         ClusterCommand::Events(StatusFlags { node, json }) => operate::events(&members(node), json),
         ClusterCommand::RecordBackup(flags) => kvorum_transfer::record_backup(&flags.node, access)
             .map(|()| "Recorded the time of the backup.\n".to_owned())

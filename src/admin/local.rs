@@ -123,7 +123,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
         let (child, log) = spawn_node(plan)?;
         nodes.start(run_node(plan.clone(), child, log, stop_seen.clone()));
     }
-    announce(&plans, &dir, &given);
+    announce(&plans, flags, &given);
     let outcome = tokio::select! {
         outcome = watch_nodes(&plans, &mut nodes, &access, || removed().unwrap_or_default()) => outcome,
         signal = shutdown_signal(false) => signal.map_err(LocalError::Signals).map(|_| say("\nStopping ...")),
@@ -152,6 +152,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
         let name = if is_proxy { "proxy".to_owned() } else { node_directory_name(index + 1) };
         let mut words = flags.server_flags.clone();
         words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
+        words.extend(flags.plain.then(|| "--cluster-enabled=no".to_owned()));
         words.extend(flags.spread.iter().map(|prefixes| format!("--spread={prefixes}")));
         words.extend([
             format!("--port={}", flags.port + index),
@@ -169,7 +170,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
             is_proxy,
         }
     };
-    (0..flags.nodes + u16::from(flags.proxy)).map(plan).collect()
+    (0..flags.nodes + u16::from(flags.proxy || flags.plain)).map(plan).collect()
 }
 
 /// A peer, HTTP or Sentinel port that is given is the first node's; the others follow, as their client ports do.
@@ -285,22 +286,33 @@ fn is_routine(line: &str) -> bool {
     text_level || head.contains("\"level\":\"INFO\"") || head.contains("\"level\":\"DEBUG\"")
 }
 
-fn announce(plans: &[NodePlan], dir: &Path, given: &Config) {
+fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
     let (proxies, plans): (Vec<_>, Vec<_>) = plans.iter().partition(|plan| plan.is_proxy);
     let first = &plans[0].address;
     let ports = plans.iter().map(|plan| plan.address.port.to_string()).collect::<Vec<_>>().join(" ");
-    say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {}", plans.len(), dir.display()));
+    let dir = flags.dir.display();
+    say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {dir}", plans.len()));
     let (follow, tls) = (if given.cluster_enabled { "-c " } else { "" }, tls_flags(given));
-    say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
-    for proxy in &proxies {
-        say(&format!("  proxy     redis-cli -p {}{tls}", proxy.address.port));
+    if let Some(NodePlan { address, .. }) = proxies.first().filter(|_| flags.plain) {
+        let scheme = if given.tls { "rediss" } else { "redis" };
+        say(&format!("  connect   {scheme}://{address} with any client, or redis-cli -p {}{tls}", address.port));
+    } else {
+        say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
+        proxies.iter().for_each(|proxy| say(&format!("  proxy     redis-cli -p {}{tls}", proxy.address.port)));
     }
     say(&format!("  look      kvorum cluster status --node {first}{tls}"));
+    if let Some(port) = given.http_port() {
+        let (scheme, port) = (if given.tls { "https" } else { "http" }, port.saturating_add(plans[0].number - 1));
+        say(&format!("  page      {scheme}://127.0.0.1:{port}"));
+    }
     if let Some(port) = given.sentinel_port() {
         let port_of = |plan: &&NodePlan| port.saturating_add(plan.number - 1).to_string();
         let ports: Vec<_> = plans.iter().map(port_of).collect();
         let proxy = proxies.first().map(|proxy| format!(" (proxy: {})", port_of(proxy))).unwrap_or_default();
         say(&format!("  Sentinel  ports {}{proxy}, master name {}", ports.join(" "), given.sentinel_name));
+    }
+    if given.cluster_enabled {
+        say("This is a sharded cluster. For a client without cluster support, run `kvorum local --plain` instead.");
     }
     if cfg!(debug_assertions) {
         say("This is a debug build, up to ten times slower than one from `cargo run --release`.");
@@ -394,6 +406,7 @@ mod tests {
             nodes,
             port: 7001,
             dir: PathBuf::from("/d"),
+            plain: false,
             cluster_enabled: None,
             spread: Vec::new(),
             proxy: false,

@@ -199,6 +199,16 @@ pub(super) fn check_settings(
         tracing::warn!("appendonly no and save \"\" have no effect, because this cluster's storage is disk");
     }
     let count = topology.group_count();
+    // With `--groups` or `--spread`, the operator has asked for several groups in plain mode.
+    let is_asked_for = config.groups.is_some_and(|groups| groups > 1) || !topology.spread().is_empty();
+    if !config.cluster_enabled && !is_asked_for && topology.groups().len() > 1 && count != GroupCount::Fixed(1) {
+        tracing::warn!(
+            "cluster-enabled is no, but this cluster has {} groups, so transactions and scripts over several keys get \
+             CROSSSLOT; to merge the groups and keep the data, run `kvorum cluster set-groups 1 --node {}`",
+            topology.groups().len(),
+            formation.info.address()
+        );
+    }
     if let Some(groups) = config.groups.filter(|groups| count != GroupCount::Fixed(*groups)) {
         tracing::info!(
             "--groups {groups} is ignored, because `kvorum cluster set-groups` has set the count to {count}"

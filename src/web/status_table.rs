@@ -14,6 +14,9 @@ use kvorum_topology::{
 
 use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
 
+const SLOTS_EXPLAINED: &str =
+    "each of the 1024 slots holds 16 of the 16384 key slots that MOVED names: see `kvorum cluster locate KEY`";
+
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
     let (names, verdict) = (short_names(status), Verdict::of(status));
@@ -46,6 +49,7 @@ pub fn table(status: &ClusterStatus) -> String {
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
     line(format_args!("{}", columns(&titles, groups.collect())));
+    line(format_args!("{SLOTS_EXPLAINED}"));
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
     }
@@ -431,6 +435,7 @@ GROUP  LEADER         TERM  KEYS  SLOTS                                     REPL
 meta   10.0.0.1:7001  4     -     -                                         10.0.0.1:7001, 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)
 1      10.0.0.1:7001  4     1000  512: 0-511                                10.0.0.1:7001, 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)
 2      NONE           4     1000  512: 512-600 602-700 702-800 and 1 more   10.0.0.1:7001 (0), 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)
+each of the 1024 slots holds 16 of the 16384 key slots that MOVED names: see `kvorum cluster locate KEY`
 
 SLOTS  FROM  TO  MOVE
 2      1     2   waiting or under way

@@ -3,6 +3,7 @@
 mod absences;
 mod addresses;
 mod distance;
+mod first_steps;
 mod formation;
 mod growing;
 mod moves;
