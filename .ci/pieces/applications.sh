@@ -1,6 +1,7 @@
-# The piece that runs real clients and applications, and the deployment files.
+# The pieces that run real clients and applications, and the deployment files.
 
 pages="docs/use/recipes.md docs/use/search.md docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
+pages="docs/use/plain-mode.md" piece cache-libraries check_cache_libraries
 
 check_applications() {
   install_applications
@@ -24,4 +25,12 @@ check_applications() {
 
   step "deployment files"
   PATH="$deployment/bin:$PATH" "$venv/bin/python" tests/deployment/run --kvorum "$target/checked/kvorum"
+}
+
+check_cache_libraries() {
+  install_cache_libraries
+  build_checked
+
+  step "the manual's table of cache libraries"
+  tests/applications/spread_libraries --kvorum "$target/checked/kvorum" --python "$applications/bin/python"
 }
