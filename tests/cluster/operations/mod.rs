@@ -2,6 +2,8 @@
 
 mod absences;
 mod addresses;
+mod distance;
+mod first_steps;
 mod formation;
 mod growing;
 mod moves;

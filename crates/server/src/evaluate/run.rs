@@ -166,7 +166,10 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
             Interruption::Reroute => return Err(None),
             Interruption::Stopped(stop) if matches!(request.work, Work::Script(_)) => stop.reply(&mut reply),
             Interruption::Stopped(stop) => reply.error(&format!("EXECABORT Transaction discarded because of: {stop}")),
-            Interruption::Refused(error) => error.reply(&mut reply),
+            Interruption::Refused(error) => {
+                caller.shared.stats.note_spread_refusal(&error);
+                error.reply(&mut reply);
+            }
         }
     }
     pieces.push(Piece::Reply(reply.into_bytes()));
@@ -265,7 +268,7 @@ impl Running<'_, '_> {
         let abort = |error: WireError| Interruption::Refused(TransactionError::AbortedBy(error.into()).into());
         let is_script = match row.run {
             Run::Node(command) if is_whole_keyspace(command) => {
-                return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
+                return self.check_whole(row, &args).map(|()| Step::Whole(command)).map_err(abort);
             }
             Run::Node(NodeCommand::Eval(_)) => true,
             Run::Node(NodeCommand::Publish(kind)) => {

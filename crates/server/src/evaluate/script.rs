@@ -195,6 +195,7 @@ impl Host for ScriptHost<'_, '_, '_> {
                 return Err(self.interrupt(Interruption::Refused(error)));
             }
             Err(NotRun::Refused(error)) => {
+                self.running.caller.shared.stats.note_spread_refusal(&error);
                 error.reply(reply);
                 Verdict::Rejected
             }
@@ -284,7 +285,7 @@ impl ScriptHost<'_, '_, '_> {
                 self.running.keyed(target, args, reply)?;
             }
             Run::Node(command) if is_whole_keyspace(command) => {
-                self.running.check_whole(row)?;
+                self.running.check_whole(row, args)?;
                 self.running.whole(command, args, reply)?;
             }
             Run::Node(command) => self.run_on_node(row, command, args, reply)?,

@@ -49,6 +49,7 @@ impl Pipeline<'_, '_> {
             Ok(Some(request)) => return Some(request),
             Ok(None) => self.show_to_monitors(index),
             Err(error) => {
+                self.shared.stats.note_spread_refusal(&error);
                 error.reply(reply);
                 // A monitor must see the end of a transaction that was aborted.
                 if matches!(row.run, Run::Node(NodeCommand::Transaction(_))) {
@@ -141,7 +142,7 @@ impl Pipeline<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
-            Err(error) if Spread::is_on() && is_splittable(row, &error) => {
+            Err(error) if Spread::is_on() && is_splittable(row, args, &error) => {
                 let mix = KeyMix::of(kvorum_command::keys_of(row, args));
                 if mix.has_home() {
                     return Err(mix.error());
