@@ -10,6 +10,8 @@ import redis
 from checking import ROOT, client, ok, status, wait
 from compose_checks import read_services, start
 from containers import SUBNET, Image, Network, ip
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 MANUAL = (ROOT / "docs/operate/deployment.md").read_text().split("\n### With Compose\n")[1].split("\n## ")[0]
 # The machines' addresses in the manual, and in this check.
@@ -58,7 +60,8 @@ class Region:
         assert_raises(redis.ReadOnlyError, self.write, "refused")
         for region in self, source:
             for port in PORTS:
-                assert_raises(redis.AuthenticationError, client(region.address, port, None).dbsize)
+                stranger = redis.Redis(region.address, port, retry=Retry(NoBackoff(), 0))
+                assert_raises(redis.AuthenticationError, stranger.dbsize)
 
 
 def assert_raises(error: type[Exception], action: Callable[..., object], *arguments: object) -> None:
