@@ -164,8 +164,8 @@ impl<'a> Side<'a> {
             && let Some(reason) = message.strip_prefix(&format!("ERR {}", refusal.trim_end_matches(')')))
         {
             say(&format!(
-                "The old source cannot reach this cluster ({reason}, so it will not follow it.\nGive --url now, or run \
-                 `kvorum cluster follow URL` at the old source afterwards."
+                "The old source cannot reach this cluster ({reason}, so it will not follow it.\nAfter the promotion, \
+                 run `kvorum cluster follow URL` at the old source. --url or the setting standby-address avoids this."
             ));
         }
     }

@@ -62,6 +62,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "failure",
             "polling",
             "long_messages",
+            "trailers",
             "replicas",
             "routes",
             "peers",

@@ -247,8 +247,8 @@ pub struct Config {
     /// every founding node. Prefer KVORUM_STANDBY_OF or the config file, because flags are visible in process lists.
     #[arg(long, default_value = "", value_name = "URL", hide_default_value = true, help_heading = "Storage")]
     pub standby_of: Secret,
-    /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old source
-    /// follows these addresses [default: the nodes' announced addresses].
+    /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old
+    /// source follows these addresses [default: the nodes' announced addresses].
     #[arg(long, default_value = "", value_name = "ADDRESSES", hide_default_value = true, help_heading = "Storage")]
     pub standby_address: String,
     /// Log that each replica keeps while the cluster has a standby, as far as disk and memory allow. A standby that

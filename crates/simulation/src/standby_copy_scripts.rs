@@ -1,5 +1,5 @@
-//! Scripts in which a standby loses its source at each step of a copy, restarts, and is promoted by force. Each slot must
-//! then be whole as of some instant, or have been named as missing.
+//! Scripts in which a standby loses its source at each step of a copy, restarts, and is promoted by force. Each slot
+//! must then be whole as of some instant, or have been named as missing.
 //!
 //! After each round the old source discards its keys and follows the promoted cluster, which gives the next copy.
 

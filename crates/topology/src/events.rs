@@ -88,9 +88,8 @@ impl Topology {
                 let emptied = Some(self.slot_move(*id)?.from).filter(|from| !self.slots.contains(from))?;
                 (format!("group {emptied} has no slots left"), "")
             }
-            // Proxies come and go with their applications, and would crowd out all other events.
+            // Proxies come and go with their applications. They and hourly backups would crowd out all other events.
             MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
-            // Hourly backups would also crowd out other events.
             MetaOp::RecordBackup { .. } | MetaOp::Follow(_) => return None,
             MetaOp::CopyDefinitions { .. } | MetaOp::NoteSourceSettings { .. } => return None,
             MetaOp::Pair(_) => (self.role_changed(before)?, ""),

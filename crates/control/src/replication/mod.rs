@@ -18,8 +18,9 @@
 //! | `proxy` | how a proxy stays in its cluster |
 //! | `readiness` | whether this node is ready |
 //!
-//! `failure`, `polling` and `long_messages` lie below all parts. On top, `answers` hands each question of a peer to its
-//! part, and `gauges` samples the metrics. Only `coordinator` on a server, or `proxy_router` on a proxy, changes
+//! `failure`, `polling`, `long_messages` and `trailers` lie below all parts. On top, `answers` hands each question of a
+//! peer to its part, and `gauges` samples the metrics. Only `coordinator` on a server, or `proxy_router` on a proxy,
+//! changes
 //! `replicas` and `routes`.
 //!
 //! # Tasks

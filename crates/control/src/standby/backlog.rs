@@ -1,8 +1,9 @@
-//! The source's entries that a link has fetched, and not yet logged. There is one *lane* for each of the source's groups.
+//! The source's entries that a link has fetched, and not yet logged. There is one *lane* for each of the source's
+//! groups.
 //!
-//! § The source may keep little log, so the fetcher goes on while the link loads a copy or waits for room. What the link
-//! does not take promptly is spooled. One copy is then enough, however long it takes. Without a disk that takes more,
-//! the entries wait in the source's log.
+//! § The source may keep little log, so the fetcher goes on while the link loads a copy or waits for room. What the
+//! link does not take promptly is spooled. One copy is then enough, however long it takes. Without a disk that takes
+//! more, the entries wait in the source's log.
 //!
 //! § A lane has every entry between its `base` and its `end`. It begins anew whenever the link's track is outside that
 //! range, so no entry is ever skipped. Nothing here outlasts the leadership.
@@ -187,7 +188,8 @@ impl Backlog {
         self.queue.lock().lanes.entry(group).and_modify(|lane| lane.anchor = lane.anchor.max(anchor));
     }
 
-    /// Where the next poll begins, in the lanes for which `asks` holds. That is told whether a lane has unplanned entries.
+    /// Where the next poll begins, in the lanes for which `asks` holds. That is told whether a lane has unplanned
+    /// entries.
     pub fn cursors(&self, asks: &dyn Fn(bool) -> bool) -> Vec<(GroupId, LogPlace)> {
         let lanes = &self.queue.lock().lanes;
         let asked = lanes.iter().filter(|(_, lane)| !lane.is_dissolved && asks(lane.has_unplanned()));

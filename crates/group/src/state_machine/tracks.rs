@@ -88,8 +88,8 @@ enum SlotCopy {
     Missing,
     /// Whole and readable, but the source's log no longer continues it.
     Stale,
-    /// The slot has the ops of the holder's log up to `since`, even if the track is behind that. Moves up to `taken` are
-    /// over, and `frozen` is the last move whose giver has been followed to its `Freeze`.
+    /// The slot has the ops of the holder's log up to `since`, even if the track is behind that. Moves up to `taken`
+    /// are over, and `frozen` is the last move whose giver has been followed to its `Freeze`.
     Current { holder: GroupId, since: (u64, u32), taken: MoveId, frozen: MoveId },
 }
 

@@ -108,8 +108,8 @@ async fn standby_lag_ms(shared: &Shared) -> Option<u64> {
     Some(Box::pin(shared.replication.settings.pair_status()).await?.link?.lag_ms)
 }
 
-/// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut off
-/// would silence the alert about missing backups.
+/// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut
+/// off would silence the alert about missing backups.
 async fn record_backup(shared: &Shared, age_ms: u64) -> Result<(), BackupError> {
     if shared.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
         return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
