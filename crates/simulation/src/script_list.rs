@@ -39,7 +39,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 86] = [
+pub const SCRIPTS: [Scenario; 88] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
