@@ -232,7 +232,11 @@ impl Interpreter {
         if !self.libraries.contains_key(&address) {
             let callbacks = match self.register_functions(library.source())? {
                 Ok((functions, callbacks)) if functions == library.functions => callbacks,
-                Ok(_) => return Ok(Err(ScriptError::Registration("ERR the library's functions changed".to_owned()))),
+                Ok(_) => {
+                    return Ok(Err(ScriptError::Registration(
+                        "ERR the library's functions changed; load it again with FUNCTION LOAD REPLACE".to_owned(),
+                    )));
+                }
                 Err(error) => return Ok(Err(error)),
             };
             self.libraries.insert(address, (Arc::downgrade(library), callbacks));

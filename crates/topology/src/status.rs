@@ -11,7 +11,7 @@ pub const SPLIT_ADVICE: &str = "Choose the cluster to keep. Stop all nodes of th
     directories away, and start them again. If initial-cluster or join is out of date instead, correct it and restart.";
 /// How an operator makes the election timeouts fit a [`FarPeer`].
 pub const FAR_PEER_ADVICE: &str = "On all nodes, raise election-timeout-min-ms to 10 times the round trip, and \
-    election-timeout-max-ms to 20 times.";
+    election-timeout-max-ms to 20 times. Raise the latter by at most half at a time, or restart all nodes together.";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {

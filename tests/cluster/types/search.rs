@@ -5,12 +5,13 @@ use std::io::Read;
 
 use crate::harness::builds::{Build, start_cluster};
 use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::host::Stopwatch;
 use crate::harness::length::is_long;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
-use crate::harness::requests::{check, connect, say};
+use crate::harness::requests::{check, connect, exchange, say};
 use crate::harness::users::{NO_KEY, log_in};
-use crate::harness::{Cluster, Connection, LIMIT, Node, eventually};
+use crate::harness::{Cluster, Connection, LIMIT, Node, encode, eventually};
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC t TAG";
 const MIXED: &str = "ERR a transaction with a search may hold nothing but searches";
@@ -374,18 +375,33 @@ fn ci_no_index_is_created_while_a_member_runs_release_0_3() {
 
 #[test]
 #[ignore = "long"]
-fn without_the_meta_group_a_flush_with_indexes_deletes_nothing_and_a_half_done_drop_says_so() {
+fn without_the_meta_group_nothing_is_deleted_that_should_take_an_index_with_it() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--replicas", "1"]);
     let leader = cluster.leader_of("d:1");
     cluster.nodes.swap(0, leader);
     let client = &mut connect(&cluster.nodes[0]);
     check(client, &[("FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC ; HSET d:1 n 1 ; SET k 1", "OK ; 1 ; OK")]);
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    for flush in ["FLUSHALL", "FLUSHDB"] {
+    for flush in ["FLUSHALL", "FLUSHDB", "FT.DROPINDEX i DD"] {
         let replies = say(client, &format!("{flush} ; EXISTS d:1 k"));
         assert!(replies.contains("need a quorum of the meta group") && replies.ends_with(" ; 2"), "{replies}");
     }
     check(client, &[("SELECT 1 ; FLUSHDB ; SELECT 0", "OK ; OK ; OK")]);
-    let replies = say(client, "FT.DROPINDEX i DD ; EXISTS d:1");
-    assert!(replies.contains("may or may not have been deleted") && replies.ends_with(" ; 0"), "{replies}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_drop_that_loses_its_index_halfway_says_that_keys_may_be_deleted() {
+    const KEY_COUNT: usize = 20_000;
+    let (cluster, mut client) = one_node(0);
+    let requests: Vec<_> = (0..KEY_COUNT).map(|number| encode(&["HSET", &format!("d:{number}"), "n", "1"])).collect();
+    requests.chunks(1000).for_each(|chunk| drop(exchange(&mut client, chunk)));
+    let (other, waited) = (&mut connect(&cluster.nodes[0]), Stopwatch::start());
+    client.send_raw(b"FT.DROPINDEX i DD\r\n").unwrap();
+    while say(other, "DBSIZE") == KEY_COUNT.to_string() {
+        assert!(!waited.is_over(LIMIT), "no key is deleted");
+    }
+    say(other, "FT.DROPINDEX i");
+    let reply = client.receive().unwrap().text();
+    assert!(reply == "OK" || reply.contains("may or may not have been deleted"), "{reply}");
 }

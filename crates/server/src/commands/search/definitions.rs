@@ -60,35 +60,26 @@ fn admit(definition: &Definition, shared: &Shared) -> Result<Vec<Bytes>, WireErr
     if shared.lacks_memory(bytes) { Err(WireError::OutOfMemory) } else { Ok(words) }
 }
 
-/// § With DD the definition is dropped last, so the command can be repeated after any failure. Once keys may have been
-/// deleted, the error says so, since clients take any other error to mean that nothing has happened.
+/// § With DD the definition is dropped last, so the command can be repeated after any failure.
 pub(super) async fn drop_index(
     call: Call<'_>,
     catalog: &Catalog,
     context: &mut CommandContext<'_>,
+    may_have_deleted: &mut bool,
 ) -> Result<(), Failure> {
     let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
     call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
-    let mut may_have_deleted = false;
-    let deleted = match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
+    match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
         // Older releases of redis-py send an empty word in place of DD.
-        [] | [b""] => Ok(()),
+        [] | [b""] => (),
         [word] if word.eq_ignore_ascii_case(b"dd") => {
-            delete_keys(call, &index, catalog, context, &mut may_have_deleted).await
+            check_indexes_can_be_dropped(context.shared).await?;
+            delete_keys(call, &index, catalog, context, may_have_deleted).await?;
         }
         [word] => return Err(SearchError::UnknownArgument(WireError::echo(word)).into()),
         _ => return Err(WireError::WrongArity(call.row.name).into()),
-    };
-    let dropped = match deleted {
-        Ok(()) => change(IndexEdit::Drop { id: index.id.0 }, context.shared).await,
-        Err(failure) => Err(failure),
-    };
-    dropped.map(|()| context.reply.ok()).map_err(|failure| match failure {
-        Failure::Wire(_) | Failure::Search(_) if may_have_deleted => {
-            IndexError::DropUnfinished(failure.to_string()).into()
-        }
-        Failure::Wire(_) | Failure::Search(_) | Failure::Outdated(_) => failure,
-    })
+    }
+    change(IndexEdit::Drop { id: index.id.0 }, context.shared).await.map(|()| context.reply.ok())
 }
 
 async fn delete_keys(
@@ -200,7 +191,7 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
     Ok(())
 }
 
-/// § Refuses a flush whose indexes could not be dropped, while an error still means that nothing has happened.
+/// § Refuses a flush or a DD whose indexes could not be dropped, while an error still means that nothing has happened.
 pub(crate) async fn check_indexes_can_be_dropped(shared: &Shared) -> Result<(), WireError> {
     // A standby refuses the flush itself.
     if !has_indexes(shared).await || shared.replication.replicas.newest_topology().is_read_only() {

@@ -20,19 +20,28 @@ const TRANSACTION_SEARCH_COUNT_MAX: usize = 1024;
 pub(crate) async fn run(command: SearchCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let row = kvorum_command::table::resolve(args).expect("the request was resolved before");
     let (call, mut attempts) = (Call { command, row, args: *args }, Attempts::begin(context.shared).await);
-    while let Err(failure) = answer(call, &attempts.catalog, context).await {
+    let mut may_have_deleted = false;
+    while let Err(failure) = answer(call, &attempts.catalog, context, &mut may_have_deleted).await {
         if !attempts.goes_on(&failure, context.shared).await {
-            return context.reply.error(&failure.to_string());
+            // § Clients take any other error to mean that nothing has happened, in this attempt or an earlier one.
+            let text = failure.to_string();
+            let text = if may_have_deleted { IndexError::DropUnfinished(text).to_string() } else { text };
+            return context.reply.error(&text);
         }
     }
 }
 
 /// Writes nothing to the reply if it fails.
-async fn answer(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
+async fn answer(
+    call: Call<'_>,
+    catalog: &Catalog,
+    context: &mut CommandContext<'_>,
+    may_have_deleted: &mut bool,
+) -> Result<(), Failure> {
     match call.command {
         SearchCommand::Create => definitions::create(call, catalog, context).await?,
         SearchCommand::Alter => definitions::alter(call, catalog, context).await?,
-        SearchCommand::Drop => definitions::drop_index(call, catalog, context).await?,
+        SearchCommand::Drop => definitions::drop_index(call, catalog, context, may_have_deleted).await?,
         SearchCommand::AliasAdd | SearchCommand::AliasUpdate => definitions::set_alias(call, catalog, context).await?,
         SearchCommand::AliasDelete => definitions::delete_alias(call, catalog, context).await?,
         SearchCommand::Info => definitions::info(call, catalog, context).await?,
