@@ -138,6 +138,47 @@ fn one_copy_is_enough_although_it_outlasts_standby_log_bytes() {
 
 #[test]
 #[ignore = "long"]
+fn a_group_that_is_ahead_leaves_the_room_that_another_needs_for_its_copy() {
+    let flags = ["--groups", "2", "--maxmemory", "48mb", "--maxmemory-policy", "allkeys-lru"];
+    let source = Cluster::start(1, &flags);
+    let tag_in =
+        |group: &str| (0..99).map(|tag| format!("{{{tag}}}")).find(|tag| place(&source, 0, tag).unwrap().1 == group);
+    let (client, value) = (&mut connect(&source.nodes[0]), "v".repeat(VALUE_BYTES));
+    let mut write = |tag: &str, mib: usize| {
+        for part in 0..mib {
+            let requests: Vec<_> = (0..64).map(|key| encode(&["SET", &format!("{tag}{part}:{key}"), &value])).collect();
+            assert!(exchange(client, &requests).iter().all(|reply| reply.text() == "OK"));
+        }
+    };
+    write(&tag_in("1").unwrap(), 50);
+    // The empty group is copied at once. It then grows, and the other's evictions wait behind its copy.
+    let relay = Relay::start(&source.nodes[0], 4 * ROUND_TRIP);
+    let mut standby = Cluster::prepare(1, &[&flags[..], &["--standby-of", &url_of([relay.address])]].concat());
+    standby.nodes[0].start();
+    let node = &standby.nodes[0];
+    eventually_with_backoff(LIMIT, || node.log_tail(), || node.log().contains("loading a copy"));
+    write(&tag_in("2").unwrap(), 24);
+    assert_eq!(catch_up(node), ONE_COPY, "{}", node.log_tail());
+    assert!(!node.log().contains("taken again"), "{}", node.log_tail());
+    check_digests(&source.nodes[0], node);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_copy_that_cannot_fit_is_taken_again_when_the_source_has_shrunk() {
+    let source = Cluster::start(1, &[]);
+    write_mib(&source.nodes[0], 0..6);
+    let mut standby =
+        Cluster::prepare(1, &["--standby-of", &url_of([source.nodes[0].address()]), "--maxmemory", "1mb"]);
+    standby.nodes[0].start();
+    wait_for_trouble(&standby.nodes[0], "exceeds maxmemory");
+    assert_eq!(say(&source.nodes[0], "FLUSHALL"), "OK");
+    write_mib(&source.nodes[0], 6..7);
+    check_equal(&source, &standby);
+}
+
+#[test]
+#[ignore = "long"]
 fn many_writes_to_cold_strings_need_no_copy() {
     let flags = [PLAIN, &["--spill-max", "1gb", "--spill-dir", DIRECTORY]].concat();
     let mut source = start_limited(1, LIMIT_MIB, &flags);

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use crate::harness::builds::{Build, level_at, start_as, start_cluster};
 use crate::harness::launch::restart;
 use crate::harness::membership::{operate, status};
 use crate::harness::queries::{say, wait_for_reply};
@@ -70,7 +71,18 @@ fn ci_the_settings_that_differ_are_listed_even_when_the_source_is_lost() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
-    let mut source = Cluster::start(1, &[]);
+    check_going_back(Build::Current);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_source_that_goes_back_to_release_0_5_stops_its_standby() {
+    check_going_back(Build::Release05);
+}
+
+/// The source runs `build` before the copy of its directory is made, and after it is put back.
+fn check_going_back(build: Build) {
+    let mut source = start_cluster(&[build]);
     let relay = Relay::start(&source.nodes[0], Duration::ZERO);
     let standby = start_standby(1, &url_of([relay.address]), &[]);
     let (saved, node) = (source.directory().join("saved"), &mut source.nodes[0]);
@@ -79,7 +91,8 @@ fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
     };
     assert_eq!(node.stop(), Some(0));
     assert!(Command::new("cp").arg("-a").arg(&node.directory).arg(&saved).status().unwrap().success());
-    node.start();
+    start_as(node, Build::Current);
+    eventually_with_backoff(LIMIT, || node.log_tail(), || node.is_ready() && level_at(node) == Build::Current.level());
     write(node, "lost", 5);
     catch_up(&standby.nodes[0]);
 
@@ -87,7 +100,7 @@ fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
     assert_eq!(node.stop(), Some(0));
     std::fs::remove_dir_all(&node.directory).unwrap();
     std::fs::rename(&saved, &node.directory).unwrap();
-    node.start();
+    start_as(node, build);
     write(node, "other", 50);
     relay.lead_to(node);
     wait_for_trouble(&standby.nodes[0], "has lost writes that this standby has");

@@ -17,11 +17,12 @@ use kvorum_topology::{GroupId, LinkState};
 use super::backlog::Backlog;
 use super::copy_room::SourceSizes;
 use super::error::LinkError;
+use super::link::HELD_MAX;
 use super::planner::{Batch, Planner};
 use super::source::Source;
 use super::writer::Writer;
 use crate::files::Spool;
-use crate::replication::{Call, GroupCall, Label, Piece, RequestTrailer};
+use crate::replication::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
 
 const BATCH_BYTES_MIN: usize = 128 << 10;
 /// One change in a page holds a key and as many bytes of its value.
@@ -47,10 +48,13 @@ pub(super) async fn copy_wanted(
     let holders: Vec<_> = holders.map(|(group, _)| *group).collect();
     // § Old keys go all at once, or one group's copy could wait for ever for the memory of another's.
     let has_old_keys = holds_keys(writer, wanted);
-    let mut sizes = None;
-    if holds_keys(writer, wanted.without(&state.missing_slots())) {
-        sizes.insert(SourceSizes::ask(source).await?).check_room(writer, wanted, 0).await?;
+    let has_whole_keys = holds_keys(writer, wanted.without(&state.missing_slots()));
+    let sizes = SourceSizes::ask(source).await?;
+    if has_whole_keys {
+        sizes.check_room(writer, wanted, 0).await?;
     }
+    let note_plan = |writer: &Writer, bytes| writer.site.note(writer.group.id(), &|note| note.planned_bytes = bytes);
+    note_plan(writer, sizes.bytes_of(planner.own).unwrap_or(0));
     for groups in holders.chunks(if has_old_keys { usize::MAX } else { 1 }) {
         let (mut copies, before) = (Vec::new(), wanted);
         for group in groups {
@@ -60,18 +64,23 @@ pub(super) async fn copy_wanted(
         }
         let (slots, bytes) =
             (before.without(&wanted), copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add));
-        if let Some(sizes) = &sizes {
+        if has_whole_keys {
             sizes.check_room(writer, slots, bytes).await?;
         }
         if !source.is_current() {
             return Err(LinkError::Ended);
         }
+        let loaded_bytes: u64 = planner.own.without(&before).iter().map(|slot| writer.group.slot_bytes(slot)).sum();
+        let planned =
+            [loaded_bytes, sizes.bytes_of(slots).unwrap_or(0).max(bytes), sizes.bytes_of(wanted).unwrap_or(0)];
+        let planned_bytes = planned.into_iter().fold(0, u64::saturating_add);
+        note_plan(writer, planned_bytes);
         tracing::info!(group = %writer.group.id(), slot_count = slots.iter().count(), bytes, "loading a copy from the source");
         planner.anchor(backlog.anchors());
         planner.change(PairChange::Clear(slots));
         writer.write_all(planner.take_batches()).await?;
         for copy in copies {
-            load(copy, planner, writer).await?;
+            load(copy, planned_bytes, source, planner, writer).await?;
         }
     }
     Ok(())
@@ -118,16 +127,34 @@ async fn receive(
 
 async fn load(
     Spooled { group, head, slots, spool }: Spooled,
+    planned_bytes: u64,
+    source: &mut Source,
     planner: &mut Planner,
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
+    let observer = writer.clone();
     while !spool.figures().is_drained() {
         let (spool, state) = (spool.clone(), writer.group.state().clone());
         let batch = blocking(move || next_batch(&spool, slots, &state)).await.flatten().map_err(LinkError::Spool)?;
-        writer.write_all(vec![batch]).await?;
+        tokio::select! {
+            biased;
+            written = Box::pin(writer.write_all(vec![batch])) => written?,
+            () = Box::pin(await_smaller(planned_bytes, source, &observer)) => return Err(Delay::Memory.into()),
+        }
     }
     planner.change(PairChange::Loaded { group, head });
     writer.write_all(planner.take_batches()).await
+}
+
+/// Returns if a load has waited for long, and a newer copy would fit. § Otherwise the spooled copy is kept, since it
+/// may be the last that the source sends.
+async fn await_smaller(planned_bytes: u64, source: &mut Source, writer: &Writer) {
+    loop {
+        tokio::time::sleep(HELD_MAX).await;
+        if SourceSizes::ask(source).await.is_ok_and(|sizes| sizes.would_relieve(writer, planned_bytes)) {
+            return tracing::warn!("a copy lacks memory and has shrunk at the source, so it is taken again");
+        }
+    }
 }
 
 /// Blocks. § The pages are checked here, because a damaged page in the log would stop every replica.

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kvorum_group::{ExtractedEntry, LogPlace};
+use kvorum_group::{ExtractedEntry, LogPlace, SupplyError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::batch::BATCH_BYTES_MAX;
 use kvorum_runtime::clock::Timestamp;
@@ -67,7 +67,13 @@ impl Fetcher<'_> {
         let calls = cursors.iter().map(|(group, place)| (*group, GroupCall::Entries(*place))).collect();
         let (trailer, asked_at) =
             (RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None }, Timestamp::wall_now());
-        let answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
+        let has_anchors = !trailer.anchors.is_empty();
+        let mut answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
+        // § A source that has given an anchor runs release 0.5 only if it has gone back to an older directory.
+        if has_anchors && !answer.checks_anchors() {
+            let served = answer.pieces.iter_mut().filter(|piece| matches!(piece, Ok(_) | Err(SupplyError::Purged)));
+            served.for_each(|piece| *piece = Err(SupplyError::Diverged));
+        }
         let (groups, next_group) = (answer.groups, answer.next_group);
         let mut poll = Poll { asked_at, groups, next_group, is_full: false, pieces: Vec::new() };
         let mut grant = Grant::new(self.site.replication.replicas.ledger(), Part::Transfers);

@@ -9,6 +9,7 @@ use kvorum_topology::LinkState;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Round};
+use super::copy_room::SourceSizes;
 use super::copying::copy_wanted;
 use super::error::LinkError;
 use super::fetcher::Fetcher;
@@ -25,7 +26,7 @@ pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// § An entry needs several times its size on both sides, and a copy comes in small pages. So a copy replaces an entry
 /// that has lacked room for this long, unless the standby's data itself is too large.
-const HELD_MAX: Duration = Duration::from_secs(8);
+pub(super) const HELD_MAX: Duration = Duration::from_secs(8);
 const DIVERGED_ADVICE: &str =
     "run `kvorum cluster promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again";
 
@@ -99,7 +100,7 @@ impl Link<'_> {
             self.backlog.clear();
         }
         self.backlog.set_held(matches!(error, LinkError::Room(_)));
-        let lacks_memory = matches!(error, LinkError::Room(Delay::Memory)) && self.group.standby_growth_bytes() >= 0;
+        let lacks_memory = matches!(error, LinkError::Room(Delay::Memory | Delay::Maxmemory));
         self.held_since = lacks_memory.then(|| self.held_since.filter(|_| !has_logged).unwrap_or_else(Instant::now));
         error
     }
@@ -115,6 +116,9 @@ impl Link<'_> {
             round.extracts.clear();
             self.backlog.follow(&planner.state);
             let complete_at = self.backlog.complete_at(&planner.state);
+            if planner.has_news() {
+                Box::pin(writer.give_way()).await?;
+            }
             if planner.has_news() || logged_at.elapsed() >= IDLE_LOG_INTERVAL {
                 complete_at.into_iter().for_each(|at| planner.change(PairChange::Complete(at)));
                 Box::pin(writer.write_all(planner.take_batches())).await?;
@@ -129,10 +133,13 @@ impl Link<'_> {
 
     /// Opens the tracks and copies slots, if that is needed and due.
     async fn prepare(&mut self, planner: &mut Planner, writer: &mut Writer) -> Result<(), LinkError> {
-        if self.held_since.is_some_and(|since| since.elapsed() > HELD_MAX) && writer.check_growth(0).is_ok() {
-            tracing::warn!("a large write lacks memory at the source or here, so the standby is copied again");
+        if self.held_since.take_if(|since| since.elapsed() > HELD_MAX).is_some()
+            && planner.state.wanted_slots().is_empty()
+            && (writer.check_growth(0).is_ok()
+                || SourceSizes::ask(&mut self.source).await?.would_relieve(writer, self.group.all_slot_bytes()))
+        {
+            tracing::warn!("the next writes lack memory at the source or here, so the standby is copied again");
             planner.change(PairChange::LoseAll);
-            self.held_since = None;
         }
         self.backlog.follow(&planner.state);
         if planner.state.tracks.is_empty() && planner.state.halt.is_none() {
@@ -149,6 +156,7 @@ impl Link<'_> {
         writer.write_all(planner.take_batches()).await?;
         self.backlog.set_held(false);
         let outcome = copy_wanted(&mut self.source, self.backlog, planner, writer).await;
+        self.site.note(self.group.id(), &|note| note.planned_bytes = 0);
         if !matches!(outcome, Err(LinkError::Unreachable { .. } | LinkError::Supply(SupplyError::Unavailable))) {
             self.copy_pause = COPY_PAUSE_MAX.min(2 * self.copy_pause);
         }

@@ -29,7 +29,13 @@ const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 /// with the same setting waits only beyond this margin.
 const MAXMEMORY_MARGIN_PART: u64 = 8;
 const MAXMEMORY_MARGIN_BYTES: u64 = 2 << 20;
+/// A group counts as behind another by this much of the source's time. An idle link logs its time only once a second.
+const BEHIND_MS_MIN: i64 = 3000;
+/// Groups that are behind are left this part of the working room, and half of the margin of `maxmemory`.
+const LEFT_PART: u64 = 8;
+const GIVE_WAY_PAUSE: Duration = Duration::from_millis(50);
 
+#[derive(Clone)]
 pub(super) struct Writer {
     pub site: Site,
     pub group: Arc<Group>,
@@ -64,18 +70,51 @@ impl Writer {
         self.log(BytesMut::new(), changes, false).await
     }
 
-    /// Fails unless the data may grow by this much.
-    pub fn check_growth(&self, bytes: u64) -> Result<(), Delay> {
+    /// Returns when the node has room to spare beside what its groups need that load a copy or are behind.
+    ///
+    /// § The evictions that pay for one group's writes may be in another group's backlog. If the group that is ahead
+    /// took the last room, the other could neither finish its copy nor reach those evictions.
+    pub async fn give_way(&self) -> Result<(), LinkError> {
+        let replication = &self.site.replication;
+        let time_of = |pair: &PairState| pair.tracks.iter().map(|(_, track)| track.stamp.0).max().unwrap_or(i64::MIN);
+        let is_behind = |other: &Group| {
+            let (pair, own_time) = (other.pair(), time_of(&self.group.pair()));
+            let is_late = own_time.saturating_sub(time_of(&pair)) > BEHIND_MS_MIN && pair.wanted_slots().is_empty();
+            other.id() != self.group.id() && (other.lacks_snapshot() || is_late)
+        };
+        loop {
+            let groups = replication.replicas.groups();
+            let behind: Vec<_> = groups.iter().filter(|other| is_behind(other)).map(|other| other.id()).collect();
+            let Some(awaited_bytes) = replication.settings.awaited_bytes(&behind).await else { return Ok(()) };
+            let margin_bytes = replication.replicas.memory().max_bytes / MAXMEMORY_MARGIN_PART / 2;
+            let working_bytes = replication.replicas.ledger().working_bytes() / LEFT_PART;
+            if !self.exceeds_maxmemory(signed(awaited_bytes.saturating_add(margin_bytes)))
+                && signed(awaited_bytes.saturating_add(working_bytes)) <= self.group.standby_growth_bytes()
+            {
+                return Ok(());
+            } else if !self.is_current() {
+                return Err(LinkError::Ended);
+            }
+            self.site.pause(GIVE_WAY_PAUSE).await;
+        }
+    }
+
+    /// Fails unless the data fits after it has grown by this much, which may be negative.
+    pub fn check_growth(&self, bytes: i64) -> Result<(), Delay> {
         if self.exceeds_maxmemory(bytes) {
             return Err(Delay::Maxmemory);
         }
-        (signed(bytes) <= self.group.standby_growth_bytes()).then_some(()).ok_or(Delay::Memory)
+        (bytes <= self.group.standby_growth_bytes()).then_some(()).ok_or(Delay::Memory)
     }
 
-    fn exceeds_maxmemory(&self, added_bytes: u64) -> bool {
+    fn is_current(&self) -> bool {
+        self.group.leads() && self.site.topology().pairing().generation == self.generation
+    }
+
+    fn exceeds_maxmemory(&self, added_bytes: i64) -> bool {
         let replicas = &self.site.replication.replicas;
         let NodeMemory { used_bytes, max_bytes } = replicas.memory();
-        let bytes = added_bytes.saturating_add(used_bytes + replicas.accounts().moving_bytes());
+        let bytes = (used_bytes + replicas.accounts().moving_bytes()).saturating_add_signed(added_bytes);
         max_bytes > 0 && bytes > max_bytes.saturating_add(max_bytes / MAXMEMORY_MARGIN_PART + MAXMEMORY_MARGIN_BYTES)
     }
 
@@ -106,7 +145,7 @@ impl Writer {
                 want.get_or_insert_with(|| BatchWant::new(group, &ops));
                 Delay::Memory
             };
-            if !group.leads() || self.site.topology().pairing().generation != self.generation {
+            if !self.is_current() {
                 return Err(LinkError::Ended);
             }
             if began.elapsed() > ROOM_WAIT_MAX && !is_copy {

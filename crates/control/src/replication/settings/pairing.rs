@@ -28,6 +28,9 @@ pub struct LinkNote {
     pub trouble: Option<String>,
     /// The group logs this only once a second.
     pub complete_at: Option<Timestamp>,
+    /// During a copy: the memory of the group's keys once that is loaded.
+    #[serde(skip)]
+    pub planned_bytes: u64,
 }
 
 /// The answer to [`Ask::PairReport`] is a list of these, and then a list of their trailers.
@@ -52,6 +55,8 @@ struct ReportTrailer {
     emptied_slots: SlotSet,
     /// The memory of the group's keys.
     held_bytes: u64,
+    /// See `LinkNote::planned_bytes`.
+    planned_bytes: u64,
     /// What the node knows as a source.
     standby_lag_ms: Option<u64>,
 }
@@ -109,6 +114,17 @@ impl ClusterSettings {
     /// The memory of each group that has a leader which answers.
     pub(crate) async fn held_bytes(&self, topology: &Topology) -> Vec<(GroupId, u64)> {
         self.pair_reports(topology).await.iter().map(|report| (report.group, report.trailer.held_bytes)).collect()
+    }
+
+    /// The memory that these groups' copies have yet to take. `None` unless the link of one of them makes progress.
+    pub(crate) async fn awaited_bytes(&self, groups: &[GroupId]) -> Option<u64> {
+        groups.first()?;
+        let reports = self.pair_reports(&self.replicas.newest_topology()).await;
+        let advances = |report: &&PairReport| {
+            groups.contains(&report.group) && report.generation > 0 && report.note.trouble.is_none()
+        };
+        let awaited = |report: &PairReport| report.trailer.planned_bytes.saturating_sub(report.trailer.held_bytes);
+        reports.iter().filter(advances).map(awaited).reduce(u64::saturating_add)
     }
 
     /// Whether every group has applied the source's seals for this promotion.
@@ -170,6 +186,7 @@ impl ClusterSettings {
                     missing_slots: pair.missing_slots(),
                     emptied_slots: pair.trailer.emptied_slots,
                     held_bytes: group.all_slot_bytes(),
+                    planned_bytes: notes.get(&group.id()).map_or(0, |note| note.planned_bytes),
                     standby_lag_ms: self.standby_lag_ms(),
                 },
             }

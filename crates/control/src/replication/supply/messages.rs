@@ -206,6 +206,11 @@ impl Answer {
         self.trailer.level.max(STANDBY_LEVEL)
     }
 
+    /// False for a node of release 0.5, which ignores them.
+    pub(crate) fn checks_anchors(&self) -> bool {
+        self.trailer.level > 0
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         encode(&(self, &self.trailer), self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
     }

@@ -13,7 +13,7 @@ use kvorum_raft::blocking;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::ledger::{Grant, Part, Patience, STALL_POLL};
 use kvorum_runtime::random;
-use kvorum_topology::GroupId;
+use kvorum_topology::{GroupId, STANDBY_ADDITIONS_LEVEL};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -117,6 +117,8 @@ impl Supply {
         if label.level() > self.replicas.level() {
             return Err(SupplyError::Unavailable);
         }
+        // § An anchor also tells the standby that this cluster can never run release 0.5 again.
+        let anchor = anchor.filter(|_| self.replicas.level() >= STANDBY_ADDITIONS_LEVEL);
         if let Some(mut image) = parcel.image.take_if(|_| parcel.parts.is_empty()) {
             let encode = move || {
                 let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;
