@@ -90,7 +90,7 @@ fn check_going_back(build: Build) {
         (0..count).for_each(|number| wait_for_reply(node, &format!("SET k{number} {value}"), "OK"));
     };
     assert_eq!(node.stop(), Some(0));
-    assert!(Command::new("cp").arg("-a").arg(&node.directory).arg(&saved).status().unwrap().success());
+    assert!(Command::new("cp").arg("-a").arg(&node.directory).arg(&saved).status().expect("cp runs").success());
     start_as(node, Build::Current);
     eventually_with_backoff(LIMIT, || node.log_tail(), || node.is_ready() && level_at(node) == Build::Current.level());
     write(node, "lost", 5);
@@ -98,8 +98,8 @@ fn check_going_back(build: Build) {
 
     relay.cut();
     assert_eq!(node.stop(), Some(0));
-    std::fs::remove_dir_all(&node.directory).unwrap();
-    std::fs::rename(&saved, &node.directory).unwrap();
+    std::fs::remove_dir_all(&node.directory).expect("it is removed");
+    std::fs::rename(&saved, &node.directory).expect("it is renamed");
     start_as(node, build);
     write(node, "other", 50);
     relay.lead_to(node);

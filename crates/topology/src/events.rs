@@ -35,6 +35,10 @@ pub struct Event {
     pub why: String,
 }
 
+fn level_raised(level: u16) -> (String, &'static str) {
+    (format!("entries are written at feature level {level}"), "every node's version knows it")
+}
+
 /// Formats groups as the subject of a sentence: "group 1 is", "groups 1, 2 are".
 fn named(groups: &BTreeSet<GroupId>) -> String {
     let listed: Vec<String> = groups.iter().take(GROUPS_LISTED).map(GroupId::to_string).collect();
@@ -100,9 +104,7 @@ impl Topology {
                 (format!("group {group} is made, to be led by {}", self.leader_to_be(group)?), why.as_str())
             }
             MetaOp::Dissolve { group, why, .. } => (format!("group {group} is {DISSOLVED}"), why.as_str()),
-            MetaOp::RaiseLevel { level } => {
-                (format!("entries are written at feature level {level}"), "every node's version knows it")
-            }
+            MetaOp::RaiseLevel { level } => level_raised(*level),
             MetaOp::OfferKey(_) => ("a cluster key is handed to the members".to_owned(), "all are upgraded"),
             MetaOp::RequireKey { .. } => ("peers must prove the cluster key".to_owned(), "every member has stored it"),
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),
