@@ -273,7 +273,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     if replication.replicas.topology().storage() == Storage::Disk {
         background.start(replication.members.clone().watch_ended_groups());
-        background.start(history::keep_history(shared.clone()));
+        background.start(history::keep_history(shared.local.clone()));
         background.start(kvorum_raft::watch_space(
             replication.replicas.space().clone(),
             config.data_dir.clone(),

@@ -81,7 +81,7 @@ impl FirstLoad {
     /// § Call it before clients are accepted. They get LOADING until the load has ended, or `replicaof` is in force.
     pub fn announce(&self, shared: &Shared) {
         let awaits_source = shared.config.replica_of().is_some() || super::standby_of::is_pending(shared);
-        shared.is_loading.store(self.0.is_some() || awaits_source, Ordering::Release);
+        shared.local.is_loading.store(self.0.is_some() || awaits_source, Ordering::Release);
     }
 
     /// `None` if the node is told to stop first.
@@ -110,7 +110,7 @@ impl FirstLoad {
         })?;
         tracing::info!("{report} The file is not read again; move it away before the first SAVE");
         warn_of_losses(shared);
-        shared.is_loading.store(false, Ordering::Release);
+        shared.local.is_loading.store(false, Ordering::Release);
         Ok(Some(()))
     }
 }

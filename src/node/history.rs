@@ -12,21 +12,21 @@ use std::time::Duration;
 use kvorum_raft::{History, blocking};
 use kvorum_runtime::clock::{Timestamp, until_tick};
 use kvorum_runtime::metrics::NodeMetrics;
-use kvorum_server::Shared;
+use kvorum_server::LocalNode;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-pub async fn keep_history(shared: Arc<Shared>) {
+pub async fn keep_history(local: Arc<LocalNode>) {
     NodeMetrics::history_seconds().set(0);
-    while let Err(error) = maintain(&shared).await {
+    while let Err(error) = maintain(&local).await {
         tracing::warn!(%error, "cannot maintain the history");
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn maintain(shared: &Shared) -> io::Result<()> {
-    let (config, replication) = (&shared.config, &shared.replication);
+async fn maintain(local: &LocalNode) -> io::Result<()> {
+    let (config, replication) = (&local.config, &local.replication);
     let (directory, span) = (config.data_dir.clone(), config.history.0);
     if span.is_zero() {
         return blocking(move || History::discard(&directory)).await?;

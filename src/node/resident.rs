@@ -20,7 +20,7 @@ use kvorum_raft::NodeLog;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::platform::{self, HugePages};
 use kvorum_runtime::task::Spawn;
-use kvorum_server::Shared;
+use kvorum_server::{LocalNode, Shared};
 use pass::{Outcome, Pass};
 use policy::{Pace, Policy, Reading};
 use tokio::runtime::Handle;
@@ -37,25 +37,28 @@ const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Runs until it is aborted.
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
-    let mut policy = Policy::new(read(&shared), Instant::now());
+    let mut policy = Policy::new(read(&shared.local), Instant::now());
     let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
     let (replicas, mut slow_tick, mut is_short) = (&shared.replication.replicas, Instant::now(), false);
     let ledger = replicas.ledger();
     loop {
         match &mut pass {
             Some(running) => {
-                let is_pressed = is_short || policy.is_pressed(read(&shared));
-                if !running.advance(&shared, if is_pressed { running.pace_if_pressed } else { Pace::Gentle }).await {
+                let is_pressed = is_short || policy.is_pressed(read(&shared.local));
+                if !running
+                    .advance(&shared.local, if is_pressed { running.pace_if_pressed } else { Pace::Gentle })
+                    .await
+                {
                     release_free_memory(&workers).await;
                     replicas.refresh_memory();
                     // Keys that wait to be freed, as after a flush, are no lasting overhead.
                     let is_freeing = replicas.groups().iter().any(|group| group.keyspace().unfreed_count() > 0);
-                    let freed_bytes = freed_bytes(&shared).saturating_sub(running.freed_bytes_before);
+                    let freed_bytes = freed_bytes(&shared.local).saturating_sub(running.freed_bytes_before);
                     ledger.note_pass(if is_freeing { u64::MAX } else { freed_bytes });
-                    policy.note_pass(read(&shared), Instant::now());
+                    policy.note_pass(read(&shared.local), Instant::now());
                     match running.outcome() {
                         Outcome::Completed => policy.note_completed(),
-                        Outcome::CutShort => policy.note_cut_short(read(&shared)),
+                        Outcome::CutShort => policy.note_cut_short(read(&shared.local)),
                         Outcome::NotBegun => (),
                     }
                     pass = None;
@@ -63,7 +66,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             }
             None => tokio::time::sleep(if is_short { SHORT_TICK } else { until_tick(TICK) }).await,
         }
-        let (reading, is_slow_tick) = (read(&shared), slow_tick.elapsed() >= SLOW_INTERVAL);
+        let (reading, is_slow_tick) = (read(&shared.local), slow_tick.elapsed() >= SLOW_INTERVAL);
         if is_slow_tick {
             slow_tick = Instant::now();
         }
@@ -79,7 +82,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             replicas.refresh_memory();
             release_free_memory(&workers).await;
         }
-        let (reading, now) = (read(&shared), Instant::now());
+        let (reading, now) = (read(&shared.local), Instant::now());
         let wanted = policy.wants_pass(reading, now).or(is_requested.then_some(Pace::Gentle));
         let is_needed = is_short && policy.needs_pass(&ledger.measure(), is_awaited, is_starved, now);
         match (&mut pass, if is_needed { Some(Pace::Urgent) } else { wanted }) {
@@ -87,7 +90,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             (None, Some(pace)) => {
                 policy.begin_pass(reading);
                 let charge_bytes_max = policy.charge_bytes_max(&ledger.measure(), reading);
-                pass = Some(Pass::new(&shared, pace, freed_bytes(&shared), charge_bytes_max));
+                pass = Some(Pass::new(&shared.local, pace, freed_bytes(&shared.local), charge_bytes_max));
             }
             (Some(_), Some(Pace::Gentle)) | (_, None) => (),
         }
@@ -102,9 +105,9 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
     }
 }
 
-fn read(shared: &Shared) -> Reading {
+fn read(local: &LocalNode) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
-    for group in shared.replication.replicas.groups() {
+    for group in local.replication.replicas.groups() {
         let bytes = group.used_bytes() + group.keyspace().moving_bytes();
         reading.data_bytes += bytes.saturating_sub(group.keyspace().cold_size().bytes);
         reading.keys += group.keyspace().counters().keys;
@@ -113,9 +116,9 @@ fn read(shared: &Shared) -> Reading {
 }
 
 /// A sum that rises by about the keys that are deleted, evicted or spilled.
-fn freed_bytes(shared: &Shared) -> u64 {
+fn freed_bytes(local: &LocalNode) -> u64 {
     // Keys that grow lower the sum, so it starts high.
-    shared.replication.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
+    local.replication.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
         let keyspace = group.keyspace();
         sum.wrapping_add(keyspace.turnover().created_bytes + keyspace.cold_size().bytes).wrapping_sub(keyspace.bytes())
     })

@@ -73,7 +73,7 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
         };
         tokio::time::sleep(pause).await;
     }
-    shared.is_loading.store(false, Ordering::Release);
+    shared.local.is_loading.store(false, Ordering::Release);
     if login.password.is_some() && !shared.has_password() {
         tracing::warn!("clients need no password here, because requirepass is not copied from the source");
     }

@@ -62,7 +62,7 @@ impl StartingUsers {
             tracing::warn!("the cluster keeps its users, which may differ from this node's; see ACL LIST and ACL LOAD");
         }
         let has_news = change.record.is_some() || !edits.is_empty();
-        shared.overlay_users(has_news.then_some(edits));
+        shared.access().overlay_users(has_news.then_some(edits));
         background.start(follow(shared.clone()));
         let default = shared.users.get(DEFAULT_USER).filter(|account| account.user.is_on && !password.0.is_empty());
         if default.is_some_and(|account| !account.user.accepts(password.0.as_bytes())) {
@@ -114,7 +114,7 @@ impl Change {
         }
         // § The record is written last, so that a node that crashes before its change is logged tries again.
         self.record_password().await;
-        self.shared.overlay_users(None);
+        self.shared.access().overlay_users(None);
     }
 
     async fn record_password(&self) {

@@ -55,7 +55,7 @@ impl Keys {
             return Err(ApiError::Unavailable("the node is stopping".to_owned()));
         }
         let (head, body) = request.into_parts();
-        origin::check(&head.headers, shared)?;
+        origin::check(&head.headers, &shared.access())?;
         let request = KeyRequest::parse(&head)?;
         let _place = self.places.try_acquire().map_err(|_| {
             NodeMetrics::limit_reached("http_key_requests").increment(1);

@@ -106,7 +106,7 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
         }
         let now = if *stopping.borrow() {
             Err("stopping".to_owned())
-        } else if shared.is_loading.load(Ordering::Acquire) {
+        } else if shared.local.is_loading.load(Ordering::Acquire) {
             Err(format!(
                 "{} is not in force yet",
                 if shared.config.replica_of().is_some() { "replicaof" } else { "standby-of" }

@@ -64,8 +64,13 @@ impl Latest {
 }
 
 async fn cluster(shared: Arc<Shared>) -> Value {
-    let counting =
-        async { if Spread::is_on() { Some(spread_refusals(&Permissions::none(), &shared).await.count) } else { None } };
+    let counting = async {
+        if Spread::is_on() {
+            Some(spread_refusals(&Permissions::none(), &shared.diagnostics()).await.count)
+        } else {
+            None
+        }
+    };
     let (status, refusal_count) = tokio::join!(shared.replication.reports.status(), counting);
     let mut report = json!(status);
     refusal_count.into_iter().for_each(|count| report["spread"]["refusals"] = json!(count));
@@ -73,8 +78,8 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
     report["pair_summary"] = json!(status.pair.as_ref().map(super::status_table::pair_text));
     report["search"] = json!(shared.search_figures());
-    shared.spill_figures().named().for_each(|(name, value)| report["spill"][name] = json!(value));
-    for (name, bytes) in shared.memory_figures().named() {
+    shared.local.spill_figures().named().for_each(|(name, value)| report["spill"][name] = json!(value));
+    for (name, bytes) in shared.local.memory_figures().named() {
         report["memory"][format!("{name}_bytes")] = json!(bytes);
     }
     report["version"] = json!(env!("CARGO_PKG_VERSION"));
@@ -98,7 +103,7 @@ fn events(topology: &Topology) -> Value {
 async fn traffic(shared: Arc<Shared>) -> Value {
     let end_ms = Timestamp::wall_now().as_ms() - SAMPLE_DELAY_MS;
     let (mut sums, mut nodes) = (BTreeMap::<i64, TrafficSample>::new(), Vec::new());
-    for (id, mut node) in traffic_everywhere(&shared).await {
+    for (id, mut node) in traffic_everywhere(&shared.diagnostics()).await {
         node.samples.retain(|sample| sample.time_ms <= end_ms);
         for sample in &node.samples {
             sums.entry(sample.time_ms).or_default().add(sample);

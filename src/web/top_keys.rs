@@ -12,7 +12,7 @@ use hyper::{Method, StatusCode};
 use kvorum_command::acl::{DEFAULT_USER, Permissions};
 use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::metrics::NodeMetrics;
-use kvorum_server::{GatewayPeer, KeyName, Shared, hottest_keys, largest_keys, spread_refusals};
+use kvorum_server::{Diagnostics, GatewayPeer, KeyName, Shared, hottest_keys, largest_keys, spread_refusals};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -56,7 +56,7 @@ impl Table {
 
     fn check(self, permissions: &Permissions, shared: &Shared) -> Result<(), ApiError> {
         for name in self.needed_commands() {
-            let Some(row) = shared.command_names.lookup_full(name.as_bytes()) else {
+            let Some(row) = shared.local.command_names.lookup_full(name.as_bytes()) else {
                 return Err(ApiError::Forbidden(format!(
                     "rename-command has taken away {name}, which this table needs"
                 )));
@@ -106,7 +106,7 @@ impl TopKeys {
         if head.uri.query().is_some() {
             return Err(ApiError::BadRequest("this path takes no parameters".to_owned()));
         }
-        origin::check_own_page(&head.headers, shared)?;
+        origin::check_own_page(&head.headers, &shared.access())?;
         // § Without a password, operators guard the client port with the network, and may open this port more widely.
         let is_same_host = peer.remote.ip().to_canonical().is_loopback() || peer.remote.ip() == peer.local.ip();
         if !(shared.has_password() || is_same_host || shared.config.http_keys.is_yes()) {
@@ -125,15 +125,15 @@ impl TopKeys {
             ApiError::Unavailable(format!("{SURVEYS_AT_ONCE} tables of keys are being made already; try again"))
         })?;
         Ok(match table {
-            Table::Hottest => hottest(&permissions, shared).await,
-            Table::Largest => largest(&permissions, shared).await,
-            Table::Refused => json!(spread_refusals(&permissions, shared).await),
+            Table::Hottest => hottest(&permissions, &shared.diagnostics()).await,
+            Table::Largest => largest(&permissions, &shared.diagnostics()).await,
+            Table::Refused => json!(spread_refusals(&permissions, &shared.diagnostics()).await),
         })
     }
 }
 
-async fn hottest(permissions: &Permissions, shared: &Arc<Shared>) -> Value {
-    let found = hottest_keys(permissions, shared).await;
+async fn hottest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Value {
+    let found = hottest_keys(permissions, diagnostics).await;
     let keys = found.keys.iter().map(|(name, load)| {
         json!({
             "key": text_of(name),
@@ -145,8 +145,8 @@ async fn hottest(permissions: &Permissions, shared: &Arc<Shared>) -> Value {
     json!({ "keys": keys.collect::<Value>(), "nodes_not_covered": found.nodes_not_covered })
 }
 
-async fn largest(permissions: &Permissions, shared: &Arc<Shared>) -> Value {
-    let (found, missing) = largest_keys(permissions, shared).await;
+async fn largest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Value {
+    let (found, missing) = largest_keys(permissions, diagnostics).await;
     let keys = found.keys.iter().map(|key| {
         json!({
             "key": text_of(&key.name),

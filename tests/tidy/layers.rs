@@ -129,6 +129,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "remote",
             "net",
             "sentinel",
+            "released",
         ],
     ),
 ];

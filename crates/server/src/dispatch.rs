@@ -18,10 +18,10 @@ use kvorum_topology::NodeId;
 
 use crate::client::{Queued, Session, Transaction};
 use crate::commands;
-use crate::leader::{Detour, argument_bytes, moved, refusal_at, target_of};
+use crate::leader::{Detour, argument_bytes, refusal_at, target_of};
 use crate::per_group::Merge;
 use crate::pubsub::{ShardRoute, route_shard_command};
-use crate::state::{Paused, Shared};
+use crate::state::{Paused, Shared, moved};
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
@@ -101,13 +101,13 @@ pub fn dispatch(
         Err(_) if is_named(args, &[b"post", b"host:"]) => return Dispatch::CrossProtocol,
         Err(error) => return Dispatch::Refused { row: nearest_row(args), error },
     };
-    if session.must_authenticate(shared) && !row.flags.contains(&Flag::NoAuth) {
+    if session.must_authenticate(&shared.access()) && !row.flags.contains(&Flag::NoAuth) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoAuth };
     }
     if let Err(error) = session.check_next(row, args) {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
-    if shared.is_loading.load(Ordering::Acquire) && !runs_while_loading(row) {
+    if shared.local.is_loading.load(Ordering::Acquire) && !runs_while_loading(row) {
         return Dispatch::Refused { row: Some(row), error: WireError::Loading };
     }
     if session.client.is_listener()
@@ -180,7 +180,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
             }
         }
         Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
-            match route_shard_command(row, command, args, shared, &session.client) {
+            match route_shard_command(row, command, args, &shared.local, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
                 // A subscriber gets its own message before the next reply, and earlier messages or a peer's count may
@@ -272,7 +272,7 @@ pub fn dispatch_keyed(
     if argument_bytes(args) > kvorum_command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
     }
-    let target = match target_of(row, args, shared) {
+    let target = match target_of(row, args, &shared.local) {
         Ok(target) => target,
         Err(error) => return refused(error),
     };
@@ -280,16 +280,16 @@ pub fn dispatch_keyed(
         return Dispatch::Forwarded { target, node };
     }
     let dispatch = match shared.replication.routes.route_reusing(target.key_slot, &mut spare.group) {
-        Route::Local(group) => match refusal_at(&group, target, args, shared) {
+        Route::Local(group) => match refusal_at(&group, target, args, &shared.local) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
         },
-        Route::Moved(address) if session.detour(row, target.key_slot, shared) == Detour::Redirect => {
+        Route::Moved(address) if session.detour(row, target.key_slot, &shared.local) == Detour::Redirect => {
             session.note_redirect();
             return refused(moved(target.key_slot, &address));
         }
         Route::Moved(_) if let Some(node) = shared.replication.routes.leader_of(target.key_slot) => {
-            spare.leader = (!shared.config.cluster_enabled && shared.has_single_group()).then_some(node);
+            spare.leader = (!shared.config.cluster_enabled && shared.local.has_single_group()).then_some(node);
             Dispatch::Forwarded { target, node }
         }
         Route::Moved(_) | Route::Park => return Dispatch::Park(target.key_slot),
@@ -307,11 +307,12 @@ pub fn dispatch_keyed(
 /// § Only a leader tracks keys, reports misses and wakes blocked clients, so reads that need any of that go there.
 #[inline]
 fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Option<Keyed> {
-    if !session.reads_at_followers(shared) || session.cueing(shared).is_some() || may_block(row, args) {
+    if !session.reads_at_followers(&shared.local) || session.cueing(&shared.local).is_some() || may_block(row, args) {
         return None;
     }
-    let target =
-        target_of(row, args, shared).ok().filter(|_| argument_bytes(args) <= kvorum_command::op::ARGUMENT_BYTES_MAX)?;
+    let target = target_of(row, args, &shared.local)
+        .ok()
+        .filter(|_| argument_bytes(args) <= kvorum_command::op::ARGUMENT_BYTES_MAX)?;
     Some(Keyed { target, group: shared.replication.routes.follower_of(target.key_slot)? })
 }
 

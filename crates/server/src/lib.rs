@@ -60,24 +60,29 @@ mod net;
 mod per_group;
 mod pipeline;
 mod pubsub;
+mod released;
 mod remote;
 mod sentinel;
 mod state;
 mod stats;
 
-pub use backup::run_saves;
-pub use client::{close_clients_on_demotion, notify_clients};
 pub use commands::{
-    REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, record_traffic, replay_index_edit,
-    reset_libraries, spread_refusals, traffic_everywhere,
+    REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, replay_index_edit, reset_libraries,
+    spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
 pub use net::SimulatedConnection;
 pub use net::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
-pub use pubsub::{end_moved_subscriptions, publish, relay_messages};
+pub use pubsub::publish;
+pub use released::{
+    close_clients_on_demotion, end_moved_subscriptions, notify_clients, record_traffic, relay_messages, run_saves,
+};
 pub use remote::serve_peers;
 pub use sentinel::SentinelListener;
-pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Push, Shared, Signal, Source};
+pub use state::{
+    Access, Client, ClientFilter, ClientNames, Clients, Diagnostics, Executor, LocalNode, Meeting, Messaging, Push,
+    Shared, Signal, Source,
+};
 pub use stats::{KeyName, Stats, TrafficSample};
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use kvorum_group::Group;
 use kvorum_keyspace::{DefragmentCursor, Relocation};
 use kvorum_runtime::ledger::{Balance, Ledger, signed};
 use kvorum_runtime::task::Spawn;
-use kvorum_server::Shared;
+use kvorum_server::LocalNode;
 use kvorum_topology::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -50,11 +50,11 @@ struct Progress {
 }
 
 impl Pass {
-    pub fn new(shared: &Shared, pace_if_pressed: Pace, freed_bytes_before: u64, charge_bytes_max: u64) -> Self {
-        let Balance { working_bytes, charge_bytes, .. } = shared.replication.replicas.ledger().balance();
+    pub fn new(local: &LocalNode, pace_if_pressed: Pace, freed_bytes_before: u64, charge_bytes_max: u64) -> Self {
+        let Balance { working_bytes, charge_bytes, .. } = local.replication.replicas.ledger().balance();
         let growth_bytes = signed((charge_bytes_max.saturating_sub(charge_bytes) / 2).min(working_bytes / 4));
         let progress = Progress { charge_bytes_max, growth_bytes, ..Progress::default() };
-        Self { pace_if_pressed, freed_bytes_before, groups: group_ids(shared), progress, began: Instant::now() }
+        Self { pace_if_pressed, freed_bytes_before, groups: group_ids(local), progress, began: Instant::now() }
     }
 
     /// For a pass that is over.
@@ -67,27 +67,27 @@ impl Pass {
     }
 
     /// False when the pass is over.
-    pub async fn advance(&mut self, shared: &Shared, pace: Pace) -> bool {
+    pub async fn advance(&mut self, local: &LocalNode, pace: Pace) -> bool {
         let (ends, progress) = (Instant::now() + STINT, &mut self.progress);
-        let charge_bytes = shared.replication.replicas.ledger().measure().charge_bytes;
+        let charge_bytes = local.replication.replicas.ledger().measure().charge_bytes;
         let Some(room_bytes) = progress.charge_bytes_max.checked_sub(charge_bytes) else { return false };
         if progress.growth_bytes < 0 {
             // A pass is divided only once.
             progress.growth_bytes = i64::MAX / 2;
             // The other half is for the writes meanwhile.
             if progress.relocation.divide(charge_bytes, room_bytes / 2) {
-                (self.groups, progress.cursor) = (group_ids(shared), DefragmentCursor::default());
+                (self.groups, progress.cursor) = (group_ids(local), DefragmentCursor::default());
             }
         }
         while let Some(id) = self.groups.last() {
-            if self.advance_in(shared, *id, pace, ends).await {
+            if self.advance_in(local, *id, pace, ends).await {
                 return true;
             }
             self.groups.pop();
             self.progress.cursor = DefragmentCursor::default();
         }
         if self.progress.relocation.next_share() {
-            self.groups = group_ids(shared);
+            self.groups = group_ids(local);
             return true;
         }
         let (moved_bytes, seconds) = (self.progress.relocation.moved_bytes(), self.began.elapsed().as_secs_f64());
@@ -96,10 +96,10 @@ impl Pass {
     }
 
     /// False when the group is done, or gone.
-    async fn advance_in(&mut self, shared: &Shared, id: GroupId, pace: Pace, ends: Instant) -> bool {
-        let Some(group) = shared.replication.replicas.group(id) else { return false };
+    async fn advance_in(&mut self, local: &LocalNode, id: GroupId, pace: Pace, ends: Instant) -> bool {
+        let Some(group) = local.replication.replicas.group(id) else { return false };
         let (mut progress, runtime) = (std::mem::take(&mut self.progress), group.runtime.clone());
-        let ledger = shared.replication.replicas.ledger().clone();
+        let ledger = local.replication.replicas.ledger().clone();
         let stint = async move {
             while progress.work(&group, &ledger, pace) {
                 if progress.must_stop(&ledger) || progress.paused >= ends {
@@ -151,8 +151,8 @@ impl Progress {
     }
 }
 
-fn group_ids(shared: &Shared) -> Vec<GroupId> {
-    shared.replication.replicas.groups().iter().map(|group| group.id()).collect()
+fn group_ids(local: &LocalNode) -> Vec<GroupId> {
+    local.replication.replicas.groups().iter().map(|group| group.id()).collect()
 }
 
 /// A gentle pass takes at most a fifth of a worker. An urgent one takes three quarters, also when apply has kept the

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
 use crate::leader::{seal, unseal};
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// Encoded pieces that may wait to be fetched.
 const READY_PIECES_MAX: usize = 2;
@@ -81,14 +81,14 @@ struct Outlet {
 }
 
 /// Answers the steps that another node sends. The caller then closes the channel, which also reports a failure.
-pub async fn serve_part(channel: &mut Channel, shared: &Shared) {
-    let (mut held, ledger) = (HeldImage::default(), shared.replication.replicas.ledger());
+pub async fn serve_part(channel: &mut Channel, local: &LocalNode) {
+    let (mut held, ledger) = (HeldImage::default(), local.replication.replicas.ledger());
     while let Some((_, step)) =
         ledger.unless_stalled(Patience::Phase, channel.receive()).await.flatten().and_then(unseal)
     {
         if matches!(step, Step::Hold) {
             held.note_progress();
-        } else if let Some(answer) = held.answer(step, shared).await {
+        } else if let Some(answer) = held.answer(step, local).await {
             channel.sender().send(seal(BytesMut::new(), &answer));
         } else {
             return;
@@ -107,10 +107,10 @@ impl Step {
 
 impl HeldImage {
     /// `None` if this node does not lead the group at the first step, or if the steps are out of order.
-    pub async fn answer(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
+    pub async fn answer(&mut self, step: Step, local: &LocalNode) -> Option<Answer> {
         match step {
             Step::Take { group, wanted } => {
-                let image = shared.replication.replicas.group(group)?.take_backup_image(wanted).await?;
+                let image = local.replication.replicas.group(group)?.take_backup_image(wanted).await?;
                 Some(Answer::Taken(self.image.insert(image).slots))
             }
             Step::Survey { unwanted } => {
@@ -131,7 +131,7 @@ impl HeldImage {
             }
             Step::Fetch => {
                 if let Some(image) = self.image.take() {
-                    self.encoder = Some(Encoder::start(image, shared.replication.replicas.ledger().clone()));
+                    self.encoder = Some(Encoder::start(image, local.replication.replicas.ledger().clone()));
                 }
                 let piece = self.encoder.as_mut()?.pieces.recv().await;
                 self.note_progress();

@@ -11,7 +11,7 @@ use kvorum_topology::GroupId;
 
 use crate::backup::leader::{Answer, HeldImage, Step};
 use crate::leader::{Call, Opening, seal, unseal};
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// Short, so that the successor of a silent leader can still be asked.
 const TAKE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -34,8 +34,8 @@ enum Holder {
 
 impl Part {
     /// Has the group's leader take an image. `None` if no leader answers.
-    pub async fn take(group: GroupId, wanted: SlotSet, shared: &Shared) -> Option<Self> {
-        let replication = &shared.replication;
+    pub async fn take(group: GroupId, wanted: SlotSet, local: &LocalNode) -> Option<Self> {
+        let replication = &local.replication;
         let holder = match replication.routes.route_group(group) {
             Route::Local(_) => Holder::Local(Box::default()),
             Route::Moved(_) => {
@@ -48,15 +48,15 @@ impl Part {
             Route::Park | Route::Down => return None,
         };
         let mut part = Self { group, slots: SlotSet::default(), holder, fetched: None };
-        let Answer::Taken(slots) = part.ask(Step::Take { group, wanted }, shared).await? else { return None };
+        let Answer::Taken(slots) = part.ask(Step::Take { group, wanted }, local).await? else { return None };
         Some(Self { slots, ..part })
     }
 
     /// Tells the leader that the backup advances. A lost image is noticed at the part's next turn.
-    pub fn hold(&self, shared: &Shared) {
+    pub fn hold(&self, local: &LocalNode) {
         match &self.holder {
             Holder::Local(held) => held.note_progress(),
-            Holder::Remote(channel) if shared.replication.replicas.topology().level() >= Step::Hold.level() => {
+            Holder::Remote(channel) if local.replication.replicas.topology().level() >= Step::Hold.level() => {
                 channel.sender().send(seal(BytesMut::new(), &Step::Hold));
             }
             Holder::Remote(_) => (),
@@ -64,7 +64,7 @@ impl Part {
     }
 
     /// `None` if the image is lost.
-    pub async fn ask(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
+    pub async fn ask(&mut self, step: Step, local: &LocalNode) -> Option<Answer> {
         let wait_max = match step {
             Step::Take { .. } => TAKE_WAIT_MAX,
             Step::Survey { .. } => SURVEY_WAIT_MAX,
@@ -72,7 +72,7 @@ impl Part {
         };
         let answer = async {
             match &mut self.holder {
-                Holder::Local(held) => held.answer(step, shared).await,
+                Holder::Local(held) => held.answer(step, local).await,
                 Holder::Remote(channel) => {
                     channel.sender().send(seal(BytesMut::new(), &step)).then_some(())?;
                     unseal(channel.receive().await?).map(|(_, answer)| answer)

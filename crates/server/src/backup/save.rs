@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use kvorum_command::{BackupError, WireError};
 use kvorum_config::Storage;
@@ -12,12 +11,12 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_raft::blocking;
 
 use crate::backup::whole::Backup;
-use crate::state::{Client, Shared};
+use crate::state::{Backups, Client, LocalNode};
 
 /// Only the calling client waits.
-pub async fn save(shared: &Shared, client: &Client, reply: &mut Reply) {
+pub async fn save(backups: &Backups<'_>, client: &Client, reply: &mut Reply) {
     let _blocked = client.postpone();
-    let saved = async { shared.saves.request()?.await.unwrap_or(Err(BackupError::Stopping)) };
+    let saved = async { backups.saves.request()?.await.unwrap_or(Err(BackupError::Stopping)) };
     match saved.await {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error.to_string()),
@@ -25,56 +24,56 @@ pub async fn save(shared: &Shared, client: &Client, reply: &mut Reply) {
 }
 
 /// SCHEDULE changes nothing: in Redis it waits for a rewrite of the append-only file, which hinders no save here.
-pub fn background_save(args: &Args<'_>, shared: &Shared, reply: &mut Reply) {
+pub fn background_save(args: &Args<'_>, backups: &Backups<'_>, reply: &mut Reply) {
     if args.len() > 2 || args.get(1).is_some_and(|word| !word.eq_ignore_ascii_case(b"schedule")) {
         return WireError::Syntax.reply(reply);
     }
-    match shared.saves.request() {
+    match backups.saves.request() {
         Ok(_) => reply.simple("Background saving started"),
         Err(error) => reply.error(&error.to_string()),
     }
 }
 
 /// A snapshot is to the log what a rewrite is to Redis's append-only file. Replicas in memory have no log to shorten.
-pub fn background_rewrite(shared: &Shared, reply: &mut Reply) {
-    let groups = shared.replication.replicas.groups();
+pub fn background_rewrite(backups: &Backups<'_>, reply: &mut Reply) {
+    let groups = backups.local.replication.replicas.groups();
     if groups.iter().any(|group| group.owes_snapshot()) {
         return reply.error(&BackupError::RewriteInProgress.to_string());
     }
-    if shared.replication.replicas.topology().storage() == Storage::Disk {
-        if shared.replication.replicas.space().is_short() {
+    if backups.local.replication.replicas.topology().storage() == Storage::Disk {
+        if backups.local.replication.replicas.space().is_short() {
             return reply.error(&BackupError::NoSpaceForSnapshots.to_string());
         }
         groups.iter().for_each(|group| group.request_snapshot());
     }
-    shared.saves.count_rewrite();
+    backups.saves.count_rewrite();
     reply.simple("Background append only file rewriting started");
 }
 
 /// Runs until it is aborted.
-pub async fn run_saves(shared: Arc<Shared>) {
+pub async fn run_saves(backups: &Backups<'_>) {
     loop {
-        shared.saves.requested().await;
-        let name = shared.parameters.get("dbfilename").pop().expect("the parameter exists").1;
-        let path = shared.config.dir.as_ref().unwrap_or(&shared.config.data_dir).join(name);
-        let result = write_file(&path, &shared).await;
+        backups.saves.requested().await;
+        let name = backups.local.parameters.get("dbfilename").pop().expect("the parameter exists").1;
+        let path = backups.local.config.dir.as_ref().unwrap_or(&backups.local.config.data_dir).join(name);
+        let result = write_file(&path, backups.local).await;
         match &result {
             Ok(()) => tracing::info!(file = %path.display(), "saved a backup"),
             Err(error) => tracing::error!(%error, "could not save a backup"),
         }
-        shared.saves.finish(result);
+        backups.saves.finish(result);
     }
 }
 
-async fn write_file(path: &Path, shared: &Shared) -> Result<(), BackupError> {
+async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
     let failed = |error: io::Error| BackupError::File { path: path.display().to_string(), reason: error.to_string() };
-    let (target, data_dir) = (path.to_owned(), shared.config.data_dir.clone());
+    let (target, data_dir) = (path.to_owned(), local.config.data_dir.clone());
     let mut file = blocking(move || create(target, &data_dir)).await.flatten().map_err(failed)?;
-    let mut backup = Backup::begin(SlotSet::ALL, None, shared).await?;
+    let mut backup = Backup::begin(SlotSet::ALL, None, local).await?;
     let error = loop {
         match backup.next_piece().await {
             // § The log needs the remaining space more than a backup does.
-            Ok(Some(_)) if shared.replication.replicas.space().is_short() => {
+            Ok(Some(_)) if local.replication.replicas.space().is_short() => {
                 break failed(io::ErrorKind::StorageFull.into());
             }
             Ok(Some(piece)) => {

@@ -27,12 +27,12 @@ use kvorum_topology::{LAST_BACKUP_LEVEL, MetaOp};
 
 use crate::backup::whole::Backup;
 use crate::client::{Flow, Output, Session};
-use crate::state::{Shared, SyncOptions};
+use crate::state::{Backups, LocalNode, SyncOptions};
 
 /// A client that reads nothing for so long is closed, because the images hold memory.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-pub async fn replconf(args: &Args<'_>, shared: &Shared, session: &mut Session, reply: &mut Reply) {
+pub async fn replconf(args: &Args<'_>, local: &LocalNode, session: &mut Session, reply: &mut Reply) {
     if args.len().is_multiple_of(2) {
         return WireError::Syntax.reply(reply);
     }
@@ -59,28 +59,28 @@ pub async fn replconf(args: &Args<'_>, shared: &Shared, session: &mut Session, r
             return reply.error(&BackupError::Option(WireError::echo(&args[at])).to_string());
         }
     }
-    if is_stored && let Err(error) = record_backup(shared, age_ms).await {
+    if is_stored && let Err(error) = record_backup(local, age_ms).await {
         return reply.error(&error.to_string());
     }
     session.sync_options = options;
-    match if wants_lag { standby_lag_ms(shared).await } else { None } {
+    match if wants_lag { standby_lag_ms(local).await } else { None } {
         Some(lag_ms) => reply.integer(lag_ms.try_into().unwrap_or(i64::MAX)),
         None => reply.ok(),
     }
 }
 
 /// Returns what becomes of the connection, and where an error reply begins in the output.
-pub async fn sync(shared: &Shared, session: &Session, output: &mut Output<'_>) -> (Flow, usize) {
+pub async fn sync(backups: &Backups<'_>, session: &Session, output: &mut Output<'_>) -> (Flow, usize) {
     let _blocked = session.client.postpone();
     let begun = async {
         let slots = wanted_slots(session).ok_or(BackupError::NoReplicas)?;
-        let settings = wanted_settings(shared, session).await?;
-        let permit = shared.saves.admit_sync()?;
-        Ok::<_, BackupError>((permit, Backup::begin(slots, settings, shared).await?))
+        let settings = wanted_settings(backups.local, session).await?;
+        let permit = backups.saves.admit_sync()?;
+        Ok::<_, BackupError>((permit, Backup::begin(slots, settings, backups.local).await?))
     };
     match begun.await {
         Ok((_permit, backup)) => {
-            match send(backup, shared, output).await {
+            match send(backup, backups, output).await {
                 Ok(()) => tracing::info!(client = %session.client.addr, "sent a backup"),
                 Err(error) => tracing::warn!(client = %session.client.addr, %error, "could not send a backup"),
             }
@@ -104,23 +104,23 @@ pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
     Some(ranges.flatten().map(KeySlot::slot).collect())
 }
 
-async fn standby_lag_ms(shared: &Shared) -> Option<u64> {
-    Some(Box::pin(shared.replication.settings.pair_status()).await?.link?.lag_ms)
+async fn standby_lag_ms(local: &LocalNode) -> Option<u64> {
+    Some(Box::pin(local.replication.settings.pair_status()).await?.link?.lag_ms)
 }
 
 /// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut
 /// off would silence the alert about missing backups.
-async fn record_backup(shared: &Shared, age_ms: u64) -> Result<(), BackupError> {
-    if shared.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
+async fn record_backup(local: &LocalNode, age_ms: u64) -> Result<(), BackupError> {
+    if local.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
         return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
     }
-    let age_ms = age_ms.max(standby_lag_ms(shared).await.unwrap_or(0));
+    let age_ms = age_ms.max(standby_lag_ms(local).await.unwrap_or(0));
     let op = MetaOp::RecordBackup { at: Timestamp(Timestamp::wall_now().0.saturating_sub_unsigned(age_ms).max(0)) };
-    shared.replication.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
+    local.replication.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
 }
 
 /// § The permission for SYNC reveals keys, and must not reveal password hashes too.
-async fn wanted_settings(shared: &Shared, session: &Session) -> Result<Option<(&'static [u8], String)>, BackupError> {
+async fn wanted_settings(local: &LocalNode, session: &Session) -> Result<Option<(&'static [u8], String)>, BackupError> {
     if !session.sync_options.wants_settings {
         return Ok(None);
     }
@@ -132,8 +132,8 @@ async fn wanted_settings(shared: &Shared, session: &Session) -> Result<Option<(&
         return Err(BackupError::SettingsDenied);
     }
     // Waits for a change that this node has heard of but not yet applied.
-    shared.replication.settings.users().await;
-    Ok(Some(settings_field(&shared.replication.replicas.newest_topology())))
+    local.replication.settings.users().await;
+    Ok(Some(settings_field(&local.replication.replicas.newest_topology())))
 }
 
 /// `None` if the client must not get a file.
@@ -151,13 +151,13 @@ fn wanted_slots(session: &Session) -> Option<SlotSet> {
     Some(if omits_keys { SlotSet::default() } else { slots })
 }
 
-async fn send(mut backup: Backup<'_>, shared: &Shared, output: &mut Output<'_>) -> io::Result<()> {
+async fn send(mut backup: Backup<'_>, backups: &Backups<'_>, output: &mut Output<'_>) -> io::Result<()> {
     let mark = random::draw::<20>().map(|byte| format!("{byte:02x}")).concat();
     output.reply.append_raw(format!("$EOF:{mark}\r\n").as_bytes());
     while let Some(piece) = backup.next_piece().await.map_err(io::Error::other)? {
         output.reply.append_raw(&piece);
         tokio::time::timeout(STALL_MAX, output.drain()).await??;
-        shared.stats.count_write(piece.len() as u64);
+        backups.stats.count_write(piece.len() as u64);
     }
     output.reply.append_raw(mark.as_bytes());
     tokio::time::timeout(STALL_MAX, output.drain()).await?

@@ -28,13 +28,13 @@ use tokio::time::Instant;
 use crate::backup::leader::{Answer, Step};
 use crate::backup::part::Part;
 use crate::leader::{Deadline, Retry};
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// How long elections and moves may keep a backup from beginning.
 const BEGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub struct Backup<'a> {
-    shared: &'a Shared,
+    local: &'a LocalNode,
     head: Option<Bytes>,
     parts: Vec<Part>,
     /// When the parts last heard that the backup advances. § A part that waits for its turn has not stalled.
@@ -49,28 +49,28 @@ impl<'a> Backup<'a> {
     pub async fn begin(
         slots: SlotSet,
         settings: Option<(&'static [u8], String)>,
-        shared: &'a Shared,
+        local: &'a LocalNode,
     ) -> Result<Self, BackupError> {
-        let (mut parts, mut missing) = (take_parts(slots, shared).await?, slots);
+        let (mut parts, mut missing) = (take_parts(slots, local).await?, slots);
         let surveys = try_join_all(parts.iter_mut().map(|part| {
             let unwanted = part.slots.without(&missing);
             missing = missing.without(&part.slots);
-            survey(part, unwanted, shared)
+            survey(part, unwanted, local)
         }));
         let surveys = surveys.await?;
         // From its first piece on, a leader watches for a reader that has stalled.
-        let fetches = parts.iter_mut().map(|part| part.ask(Step::Fetch, shared));
+        let fetches = parts.iter_mut().map(|part| part.ask(Step::Fetch, local));
         for (fetched, part) in join_all(fetches).await.into_iter().zip(&mut parts) {
             part.fetched = Some(fetched.ok_or(BackupError::Lost(part.group.0))?);
         }
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
-        let indexes = indexes_field(shared.replication.settings.catalog().await.stored());
+        let indexes = indexes_field(local.replication.settings.catalog().await.stored());
         let fields: Vec<_> = fields.into_iter().chain(settings).chain(indexes).collect();
-        let libraries = shared.replication.settings.libraries().await;
+        let libraries = local.replication.settings.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());
-        Ok(Self { shared, head, parts, held: Instant::now(), checksum: Some(Checksum::default()) })
+        Ok(Self { local, head, parts, held: Instant::now(), checksum: Some(Checksum::default()) })
     }
 
     /// The next bytes of the file; `None` after its end.
@@ -82,7 +82,7 @@ impl<'a> Backup<'a> {
             && let Some(part) = self.parts.last_mut()
         {
             if part.fetched.is_none() {
-                part.fetched = part.ask(Step::Fetch, self.shared).await;
+                part.fetched = part.ask(Step::Fetch, self.local).await;
             }
             match part.fetched.take() {
                 Some(Answer::Piece(bytes)) if bytes.is_empty() => self.parts.rotate_right(1),
@@ -92,7 +92,7 @@ impl<'a> Backup<'a> {
             }
             if self.held.elapsed() >= STALL_POLL {
                 self.held = Instant::now();
-                self.parts.iter().for_each(|part| part.hold(self.shared));
+                self.parts.iter().for_each(|part| part.hold(self.local));
             }
         }
         if let (Some(piece), Some(checksum)) = (&piece, &mut self.checksum) {
@@ -102,14 +102,14 @@ impl<'a> Backup<'a> {
     }
 }
 
-async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, BackupError> {
-    let (mut parts, mut retry) = (Vec::new(), Retry::new(shared));
+async fn take_parts(mut missing: SlotSet, local: &LocalNode) -> Result<Vec<Part>, BackupError> {
+    let (mut parts, mut retry) = (Vec::new(), Retry::new(local));
     retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
     let began = Instant::now();
     loop {
-        let topology = shared.replication.replicas.topology();
+        let topology = local.replication.replicas.topology();
         let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect_tree();
-        let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, shared))).await;
+        let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, local))).await;
         for part in taken.into_iter().flatten().filter(|part| !part.slots.is_empty()) {
             if part.slots == SlotSet::ALL {
                 return Ok(vec![part]);
@@ -119,7 +119,7 @@ async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, 
         }
         let Some(slot) = missing.iter().next() else { return Ok(parts) };
         let is_abandoned =
-            !parts.is_empty() && shared.replication.replicas.ledger().abandons(began.elapsed(), Patience::Phase);
+            !parts.is_empty() && local.replication.replicas.ledger().abandons(began.elapsed(), Patience::Phase);
         if is_abandoned || retry.pause().await.is_err() {
             return Err(BackupError::NoLeader(topology.group_of(slot).0));
         }
@@ -127,8 +127,8 @@ async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, 
 }
 
 /// The number of keys that the part supplies, and the version that they need.
-async fn survey(part: &mut Part, unwanted: SlotSet, shared: &Shared) -> Result<(u64, Version), BackupError> {
-    match part.ask(Step::Survey { unwanted }, shared).await {
+async fn survey(part: &mut Part, unwanted: SlotSet, local: &LocalNode) -> Result<(u64, Version), BackupError> {
+    match part.ask(Step::Survey { unwanted }, local).await {
         Some(Answer::Surveyed { key_count, rdb_version }) => Ok((key_count, Version(rdb_version))),
         Some(Answer::Taken(_) | Answer::Piece(_) | Answer::End) | None => Err(BackupError::Lost(part.group.0)),
     }

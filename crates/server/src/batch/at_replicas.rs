@@ -29,7 +29,7 @@ impl RequestBatch {
                 if target.has_many_keys(&args) {
                     return LocalRead::Due;
                 }
-                within_room(target.row, &args, pass.shared, pass.reply, |reply| {
+                within_room(target.row, &args, &pass.shared.reply_limits(), pass.reply, |reply| {
                     read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
                 })
             });

@@ -15,7 +15,7 @@ use crate::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is
 use crate::client::{ReplyLocation, Session};
 use crate::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::per_group::Merge;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
@@ -51,9 +51,10 @@ impl RequestBatch {
                 deadline.exclude(began);
             }
             // Boxed: these are rare, and their state would be copied at every write.
-            Box::pin(backoff.pause(&mut pass.shared.replication.routes.changes(), deadline.until(pass.shared))).await;
+            Box::pin(backoff.pause(&mut pass.shared.replication.routes.changes(), deadline.until(&pass.shared.local)))
+                .await;
             Box::pin(self.route_again(&again, pass, deadline)).await;
-            if !deadline.is_over(pass.shared) {
+            if !deadline.is_over(&pass.shared.local) {
                 of_reads = *deadline;
             }
             again.retain(|step| self.is_pending(*step));
@@ -100,7 +101,7 @@ impl RequestBatch {
             }
         }
         let groups: Vec<Arc<Group>> = doubtful.iter().map(|load| self.loads[*load].group.clone()).collect();
-        let give_up = deadline.until(pass.shared);
+        let give_up = deadline.until(&pass.shared.local);
         let indexes =
             join_all(groups.iter().map(|group| tokio::time::timeout_at(give_up, group.read_past_lease()))).await;
         let mut all = true;
@@ -187,7 +188,7 @@ impl RequestBatch {
     /// answered.
     async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         self.close_loads();
-        pass.session.refresh_permissions(pass.shared);
+        pass.session.refresh_permissions(&pass.shared.users);
         // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.routes.version();
@@ -203,9 +204,9 @@ impl RequestBatch {
     ///
     /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT
     /// then.
-    fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
-        let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
-        let cuts = is_joint && !shared.has_single_group() && self.can_be_repeated_from(step);
+    fn cut_for_split(&mut self, step: usize, target: Target, local: &LocalNode) -> bool {
+        let is_joint = target.is_joint && !local.config.cluster_enabled && Merge::of(target.row).is_some();
+        let cuts = is_joint && !local.has_single_group() && self.can_be_repeated_from(step);
         if cuts {
             self.steps.truncate(step);
         }
@@ -220,25 +221,31 @@ impl RequestBatch {
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
-            let detour = pass.session.detour(target.row, target.key_slot, pass.shared);
-            let found =
-                find_leader(Subject::KeySlot(target.key_slot), detour, pass.bytes.len(), pass.shared, deadline).await;
+            let detour = pass.session.detour(target.row, target.key_slot, &pass.shared.local);
+            let found = find_leader(
+                Subject::KeySlot(target.key_slot),
+                detour,
+                pass.bytes.len(),
+                &pass.shared.forwarder(),
+                deadline,
+            )
+            .await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let refusal = if let Ok(Leader::Local(group)) = &found {
-                refusal_at(group, target, &args, pass.shared)
+                refusal_at(group, target, &args, &pass.shared.local)
             } else {
                 // § The next call claims that it was checked against the users as they are now.
                 let denial = pass.session.permissions.check_in(pass.session.database, target.row, &args).err();
-                denial.inspect(|denial| pass.session.note_refusal(denial, pass.shared)).map(Into::into)
+                denial.inspect(|denial| pass.session.note_refusal(denial, &pass.shared.access())).map(Into::into)
             };
-            if self.cut_for_split(step, target, pass.shared) {
+            if self.cut_for_split(step, target, &pass.shared.local) {
                 return;
             }
-            let error = match found.and_then(|leader| deadline.check(pass.shared).map(|()| leader)) {
+            let error = match found.and_then(|leader| deadline.check(&pass.shared.local).map(|()| leader)) {
                 _ if let Some(error) = refusal => error,
                 Ok(Leader::Local(group)) => {
                     self.steps[step].task =
-                        Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };
+                        Task::Keyed { target, load: self.load_of(group, &pass.shared.local, pass.session) };
                     continue;
                 }
                 Ok(Leader::Remote(node)) => {

@@ -29,11 +29,15 @@ impl RequestBatch {
     pub async fn forward(&mut self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
         let mut sent = Vec::new();
         for (node, purpose, steps) in self.divide_into_calls(pass) {
-            let Some(mut exchange) = Exchange::begin(node, purpose, pass.shared, pass.session).await else { continue };
+            let Some(mut exchange) = Exchange::begin(node, purpose, &pass.shared.forwarder(), pass.session).await
+            else {
+                continue;
+            };
             let args_of = |step: &usize| pass.requests.get(self.steps[*step].request, pass.bytes);
             let commands = CallWriter::of(steps.iter().map(args_of));
             let target = self.steps[steps[0]].task.target().expect("a forwarded step has a key");
-            match exchange.announce(commands.bytes(), Subject::KeySlot(target.key_slot), pass.shared).await {
+            match exchange.announce(commands.bytes(), Subject::KeySlot(target.key_slot), &pass.shared.forwarder()).await
+            {
                 Some(true) => {
                     let exchange = exchange.send(Call::Batch, commands, pass.session);
                     sent.extend(exchange.map(|exchange| Forwarded { exchange, steps }));
@@ -86,7 +90,7 @@ impl RequestBatch {
         for Forwarded { mut exchange, steps } in calls {
             let subjects = steps.iter().filter_map(|step| self.steps[*step].task.target());
             let subjects = subjects.map(|target| Subject::KeySlot(target.key_slot));
-            let (data, response) = match exchange.receive(subjects, pass.shared).await {
+            let (data, response) = match exchange.receive(subjects, &pass.shared.forwarder()).await {
                 Some((data, Response::LongBatch { ends, remainder, written, tails }))
                     if tails.iter().all(|tail| tail.reply < steps.len()) =>
                 {

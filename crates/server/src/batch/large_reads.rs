@@ -17,7 +17,7 @@ use kvorum_runtime::task;
 
 use crate::batch::request_batch::{Job, LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
 use crate::client::{Admitted, ReplyLocation};
-use crate::state::{ADMITTED_BYTES_MIN, Reservation, Shared, Shortage};
+use crate::state::{ADMITTED_BYTES_MIN, ReplyLimits, Reservation, Shortage};
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
@@ -29,13 +29,13 @@ const METERED_WORDS_MIN: usize = 256;
 pub fn within_room<T>(
     row: &Row,
     args: &Args<'_>,
-    shared: &Shared,
+    limits: &ReplyLimits<'_>,
     reply: &mut Reply,
     run: impl FnOnce(&mut Reply) -> T,
 ) -> T {
     let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN || row.check_reach.is_some());
     if is_metered {
-        reply.set_meter(shared.clients.budget.room.replies.clone());
+        reply.set_meter(limits.budget.room.replies.clone());
     }
     let outcome = run(reply);
     if is_metered && !reply.end_meter(start) {
@@ -73,7 +73,7 @@ impl RequestBatch {
     /// Reads that run again have left their marks already. A second read would also bring cold strings back to memory.
     #[inline]
     pub(super) fn marking(&self, pass: &Pass<'_>) -> Marking {
-        let marking = pass.session.marking(pass.shared);
+        let marking = pass.session.marking(&pass.shared.local);
         Marking { untouched: marking.untouched || self.reservation.is_some(), ..marking }
     }
 
@@ -148,7 +148,14 @@ impl RequestBatch {
             } else if bytes > REPLY_BYTES_MAX {
                 *first.job = kvorum_command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
             }
-            match Admitted::first_of(jobs.make_contiguous(), reserved.take(), pass.shared, &client.account).await {
+            match Admitted::first_of(
+                jobs.make_contiguous(),
+                reserved.take(),
+                &pass.shared.reply_limits(),
+                &client.account,
+            )
+            .await
+            {
                 Ok(admitted) => {
                     let job = jobs.pop_front().expect("the first job was admitted");
                     bytes += self.finish_job(job, admitted, pass).await;
@@ -182,7 +189,7 @@ impl RequestBatch {
             None => Some(job),
         };
         let reply = match rest {
-            Some(job) => admitted.compute(|reply| job.run(reply), pass.shared, pass.session).await,
+            Some(job) => admitted.compute(|reply| job.run(reply), &pass.shared.reply_limits(), pass.session).await,
             None => Some(reply),
         };
         let Some(mut reply) = reply else {

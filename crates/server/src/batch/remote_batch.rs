@@ -36,9 +36,9 @@ pub struct BatchReplies {
 async fn await_long_work(pass: &Pass<'_>) {
     let first = (!pass.requests.is_empty()).then(|| pass.requests.get(0, pass.bytes));
     if let Some(target) =
-        first.and_then(|args| target_of(kvorum_command::table::resolve(&args).ok()?, &args, pass.shared).ok())
+        first.and_then(|args| target_of(kvorum_command::table::resolve(&args).ok()?, &args, &pass.shared.local).ok())
     {
-        route_after_long_work(target.key_slot, pass.shared).await;
+        route_after_long_work(target.key_slot, &pass.shared.local).await;
     }
 }
 
@@ -54,7 +54,7 @@ impl RequestBatch {
             pass.reply.truncate(0);
             self.reservation = Some(Box::new(Box::pin(Reservation::wait(&pass.session.client, shortage)).await));
         };
-        self.note_slot_requests(Boottime::now(), pass.shared);
+        self.note_slot_requests(Boottime::now(), &pass.shared.local);
         // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
         let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
         let is_gathered =
@@ -123,7 +123,7 @@ impl RequestBatch {
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
-                    spare.group = self.push_keyed(request, keyed, pass.shared, pass.session);
+                    spare.group = self.push_keyed(request, keyed, &pass.shared.local, pass.session);
                 }
                 _ => return,
             }

@@ -21,7 +21,7 @@ use crate::batch::long_replies::LongReplies;
 use crate::client::{Cueing, ReplyLocation, Session};
 use crate::commands::{self, CommandContext};
 use crate::dispatch::Keyed;
-use crate::state::{Reservation, Shared, Shortage};
+use crate::state::{LocalNode, Reservation, Shared, Shortage};
 
 /// A batch ends when it has this many requests, ...
 pub const STEP_COUNT_MAX: usize = 1024;
@@ -184,29 +184,29 @@ impl RequestBatch {
         &mut self,
         request: usize,
         keyed: Keyed,
-        shared: &Shared,
+        local: &LocalNode,
         session: &Session,
     ) -> Option<Arc<Group>> {
         let Keyed { target, group } = keyed;
         let (load, spare) = match self.open_load(&group) {
             Some(load) => (load, Some(group)),
-            None => (self.add_load(group, shared, session), None),
+            None => (self.add_load(group, local, session), None),
         };
         self.push(request, Task::Keyed { target, load });
         spare
     }
 
     /// The open load of `group`, added if there is none.
-    pub fn load_of(&mut self, group: Arc<Group>, shared: &Shared, session: &Session) -> usize {
-        self.open_load(&group).unwrap_or_else(|| self.add_load(group, shared, session))
+    pub fn load_of(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
+        self.open_load(&group).unwrap_or_else(|| self.add_load(group, local, session))
     }
 
     fn open_load(&self, group: &Arc<Group>) -> Option<usize> {
         (self.first_open_load..self.loads.len()).find(|load| Arc::ptr_eq(&self.loads[*load].group, group))
     }
 
-    fn add_load(&mut self, group: Arc<Group>, shared: &Shared, session: &Session) -> usize {
-        let trust = match shared.config.read_mode {
+    fn add_load(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
+        let trust = match local.config.read_mode {
             ReadMode::Lease => Trust::Lease,
             ReadMode::ReadIndex => Trust::NoLease,
         };
@@ -241,7 +241,7 @@ impl RequestBatch {
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let (mut ran, step_count, now) = (0, self.steps.len(), Boottime::now());
         let mut marking = self.marking(pass);
-        let cueing = pass.session.cueing(pass.shared);
+        let cueing = pass.session.cueing(&pass.shared.local);
         for index in steps {
             if pass.reply.total_len() > end || chunk_bytes > CHUNK_BYTES_MAX || later_words >= LATER_WORDS_MAX {
                 break;
@@ -257,7 +257,7 @@ impl RequestBatch {
                         CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
                     commands::run(*command, &args, &mut context);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
-                    marking = pass.session.marking(pass.shared);
+                    marking = pass.session.marking(&pass.shared.local);
                 }
                 // An empty reply holds its place.
                 Task::Trailing { .. } => (),
@@ -282,7 +282,7 @@ impl RequestBatch {
                         KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
                     let (group, lease) = (&handles[load_index], &mut leases[load_index]);
                     let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
-                    let outcome = within_room(target.row, &args, pass.shared, pass.reply, run);
+                    let outcome = within_room(target.row, &args, &pass.shared.reply_limits(), pass.reply, run);
                     chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
                     chunk_bytes += target.code().map_or(0, |_| words.saturating_sub(FREE_WORDS) * WORD_BYTES);
                     match outcome {
@@ -363,12 +363,12 @@ impl RequestBatch {
 
     /// Counts all steps for the slot of one of them, which is drawn by the clock: many clients begin each pipeline with
     /// the same key.
-    pub fn note_slot_requests(&self, now: Boottime, shared: &Shared) {
+    pub fn note_slot_requests(&self, now: Boottime, local: &LocalNode) {
         let steps = &self.steps;
         let drawn = (now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
-        let local = steps[drawn..].iter().chain(&steps[..drawn]).filter(|step| matches!(step.task, Task::Keyed { .. }));
-        if let Some(target) = local.filter_map(|step| step.task.target()).next() {
-            shared.replication.routes.slot_requests().note(target.key_slot.slot(), steps.len());
+        let keyed = steps[drawn..].iter().chain(&steps[..drawn]).filter(|step| matches!(step.task, Task::Keyed { .. }));
+        if let Some(target) = keyed.filter_map(|step| step.task.target()).next() {
+            local.replication.routes.slot_requests().note(target.key_slot.slot(), steps.len());
         }
     }
 

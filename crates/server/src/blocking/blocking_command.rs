@@ -50,29 +50,37 @@ impl BlockingCommand<'_, '_> {
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         let patience = Patience::new(target.row, args);
         let mut timeout_at = patience.timeout_at();
-        let (mut retry, mut has_tried) = (Retry::new(shared), false);
+        let (mut retry, forwarder, mut has_tried) = (Retry::new(&shared.local), shared.forwarder(), false);
         let error = loop {
-            let detour = self.session.detour(target.row, target.key_slot, shared);
+            let detour = self.session.detour(target.row, target.key_slot, &shared.local);
             // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
             let leader = tokio::select! {
                 biased;
-                leader = retry.next_leader(target.key_slot, detour, args.span()) => leader,
+                leader = retry.next_leader(target.key_slot, detour,  args.span(), &forwarder) => leader,
                 () = self.output.closed() => return None,
             };
             if std::mem::replace(&mut has_tried, true) && self.output.closed().now_or_never().is_some() {
                 return None;
             }
             if let Err(error) = self.check_permission(target.row, args) {
-                self.session.note_refusal(&error, shared);
+                self.session.note_refusal(&error, &shared.access());
                 self.is_denied = true;
                 break error.into();
             }
             let begun = match &leader {
                 Ok(Leader::Local(group)) => {
-                    Waiter::begin_here(group, &mut request, patience, shared, self.session, self.output.closed()).await
+                    Waiter::begin_here(
+                        group,
+                        &mut request,
+                        patience,
+                        &shared.executor(),
+                        self.session,
+                        self.output.closed(),
+                    )
+                    .await
                 }
                 Ok(Leader::Remote(node)) => {
-                    Waiter::begin_at(*node, &mut request, shared, self.session, self.output).await
+                    Waiter::begin_at(*node, &mut request, &shared.executor(), self.session, self.output).await
                 }
                 Err(error) => {
                     self.session.note_redirect();
@@ -84,7 +92,7 @@ impl BlockingCommand<'_, '_> {
                 Ok(mut waiter) => {
                     let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await;
                     retry.note_progress();
-                    (waiter.finish(ending, shared, self.session).await, interruption)
+                    (waiter.finish(ending, &shared.executor(), self.session).await, interruption)
                 }
             };
             let is_late = timeout_at.is_some_and(|timeout_at| Instant::now() >= timeout_at);
@@ -110,7 +118,7 @@ impl BlockingCommand<'_, '_> {
     }
 
     fn check_permission(&mut self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
-        self.session.refresh_permissions(self.shared);
+        self.session.refresh_permissions(&self.shared.users);
         self.session.permissions.check_in(self.session.database, row, args)
     }
 
@@ -123,6 +131,7 @@ impl BlockingCommand<'_, '_> {
         args: &Args<'_>,
     ) -> (Ending, Option<Interruption>) {
         let client = self.session.client.clone();
+        let forwarder = self.shared.forwarder();
         let (blocked, mut changes) = (client.block(), self.shared.replication.routes.changes());
         let interruption = loop {
             if self.output.send().is_err() {
@@ -135,7 +144,7 @@ impl BlockingCommand<'_, '_> {
                 None if timeout_at.is_some_and(|timeout_at| Instant::now() >= timeout_at) => {
                     break Interruption::TimedOut;
                 }
-                None if !waiter.is_home(self.shared) => break Interruption::Rerouted,
+                None if !waiter.is_home(forwarder.local) => break Interruption::Rerouted,
                 // The next attempt answers with the refusal.
                 None if self.check_permission(row, args).is_err() => break Interruption::Rerouted,
                 None => (),
@@ -143,7 +152,7 @@ impl BlockingCommand<'_, '_> {
             let check = Instant::now() + QUORUM_CHECK_INTERVAL;
             tokio::select! {
                 biased;
-                ending = waiter.ending(self.shared) => return (ending, None),
+                ending = waiter.ending(&forwarder) => return (ending, None),
                 () = self.output.send_until_closed(&client) => break Interruption::Closed,
                 () = client.interrupted() => (),
                 Ok(()) = changes.changed() => (),
@@ -151,8 +160,8 @@ impl BlockingCommand<'_, '_> {
             }
         };
         if interruption == Interruption::Closed {
-            waiter.note_gone(self.shared);
+            waiter.note_gone(&forwarder);
         }
-        (waiter.withdraw(self.shared).await, Some(interruption))
+        (waiter.withdraw(&forwarder).await, Some(interruption))
     }
 }

@@ -17,7 +17,7 @@ use crate::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
 use crate::per_group::read_leading;
-use crate::state::{Departure, Registration, Shared};
+use crate::state::{Departure, Executor, Forwarder, LocalNode, Registration};
 
 /// What the queues of a key take if nobody else awaits it.
 const AWAITED_KEY_BYTES: usize = 2200;
@@ -71,7 +71,7 @@ impl<'g> Waiter<'g> {
         group: &'g Arc<Group>,
         request: &mut BlockingRequest,
         patience: Patience,
-        shared: &Shared,
+        executor: &Executor<'_>,
         session: &mut Session,
         gone: impl Future<Output = ()>,
     ) -> Result<Self, Attempt<Waited>> {
@@ -81,13 +81,13 @@ impl<'g> Waiter<'g> {
             error.reply(&mut reply);
             Attempt::Done(Waited::Served(reply.take()))
         };
-        refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
-        shared.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
+        refusal_at(group, target, &request.args.args(), executor.local).map_or(Ok(()), Err).map_err(refused)?;
+        executor.local.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
         let (mut gone, asked) = (std::pin::pin!(gone), &*request);
         // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
         let (_grants, may_wait) = tokio::select! {
             biased;
-            admitted = admit(group, asked, patience, shared) => admitted.map_err(refused)?,
+            admitted = admit(group, asked, patience, executor) => admitted.map_err(refused)?,
             () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
         };
         let is_over = async {
@@ -112,7 +112,7 @@ impl<'g> Waiter<'g> {
                         Err(NoLeader) => Attempt::NotDone,
                     }
                 }
-                outcome => attempt_of_outcome(outcome, group, shared, session).await,
+                outcome => attempt_of_outcome(outcome, group, executor, session).await,
             });
         };
         debug_assert_eq!(timeout_ms, patience.timeout_ms, "{}", target.row.name);
@@ -125,34 +125,35 @@ impl<'g> Waiter<'g> {
     pub async fn begin_at(
         node: NodeId,
         request: &mut BlockingRequest,
-        shared: &Shared,
+        executor: &Executor<'_>,
         session: &mut Session,
         output: &mut Output<'_>,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
-        let group = shared.replication.replicas.topology().group_of(target.key_slot.slot());
+        let group = executor.local.replication.replicas.topology().group_of(target.key_slot.slot());
         let mut claim = Claim { group: target.code().map(|_| group), leader: node, departure: None };
-        if claim.group.is_some() && shared.departures.is_in_use() {
+        if claim.group.is_some() && executor.forwarder.departures.is_in_use() {
             // A client that has gone does not wait, or many such clients would take one commit each.
             tokio::select! {
                 biased;
-                () = shared.departures.wait(group, node) => (),
+                () = executor.forwarder.departures.wait(group, node) => (),
                 () = output.closed() => (),
             }
         }
         let purpose = claim.group.map_or(Purpose::Read, Purpose::Write);
         let exchange = async {
-            let exchange = Exchange::begin_at_once(node, purpose, shared, session).await?;
-            exchange.offer(Call::Block, command, Subject::KeySlot(target.key_slot), shared, session).await
+            let exchange = Exchange::begin_at_once(node, purpose, &executor.forwarder, session).await?;
+            exchange.offer(Call::Block, command, Subject::KeySlot(target.key_slot), &executor.forwarder, session).await
         };
-        let mut exchange = noting_close(exchange, output, || claim.note_gone(shared)).await.ok_or(Attempt::NotDone)?;
-        shared.stats.node.forwarded_requests.increment(1);
+        let mut exchange =
+            noting_close(exchange, output, || claim.note_gone(&executor.forwarder)).await.ok_or(Attempt::NotDone)?;
+        executor.forwarder.stats.node.forwarded_requests.increment(1);
         let sender = exchange.sender().clone();
         let withdraw = || {
-            claim.note_gone(shared);
+            claim.note_gone(&executor.forwarder);
             sender.send(Call::Withdraw.alone());
         };
-        let received = exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), shared);
+        let received = exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), &executor.forwarder);
         match noting_close(received, output, withdraw).await {
             Some((data, Response::Waiting { timeout_ms })) => {
                 // § XREAD's `$` now names an id, so that no entry is missed if the command has to move.
@@ -167,53 +168,53 @@ impl<'g> Waiter<'g> {
     }
 
     /// Whether the leader with which it waits still serves its keys.
-    pub fn is_home(&self, shared: &Shared) -> bool {
+    pub fn is_home(&self, local: &LocalNode) -> bool {
         match &self.place {
             WaiterPlace::Here { group, leadership, is_write, .. } => {
-                matches!(shared.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
+                matches!(local.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
                     && group.leadership() == *leadership
                     // As when a Redis becomes a replica, a worker has to learn that no job will come.
                     && !(*is_write && group.is_following())
-                    && shared.replication.routes.is_led(group.id())
-                    && (!self.is_joint || shared.has_single_group())
+                    && local.replication.routes.is_led(group.id())
+                    && (!self.is_joint || local.has_single_group())
             }
-            WaiterPlace::Remote(exchange, _) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), shared),
+            WaiterPlace::Remote(exchange, _) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), local),
         }
     }
 
     /// Waits until an attempt has found something or has failed. Cancel-safe; it returns only once.
-    pub async fn ending(&mut self, shared: &Shared) -> Ending {
+    pub async fn ending(&mut self, forwarder: &Forwarder<'_>) -> Ending {
         match &mut self.place {
             WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.outcome().await),
             WaiterPlace::Remote(exchange, _) => {
-                Ending::Remote(exchange.receive([Subject::KeySlot(self.key_slot)].into_iter(), shared).await)
+                Ending::Remote(exchange.receive([Subject::KeySlot(self.key_slot)].into_iter(), forwarder).await)
             }
         }
     }
 
     /// § Call this before withdrawing the command of a client that has gone, so that later writes wait for its end.
-    pub fn note_gone(&mut self, shared: &Shared) {
+    pub fn note_gone(&mut self, forwarder: &Forwarder<'_>) {
         match &mut self.place {
             WaiterPlace::Here { .. } => (),
-            WaiterPlace::Remote(_, claim) => claim.note_gone(shared),
+            WaiterPlace::Remote(_, claim) => claim.note_gone(forwarder),
         }
     }
 
     /// Stops waiting. § An attempt that is under way is waited for, since it may have taken something.
-    pub async fn withdraw(&mut self, shared: &Shared) -> Ending {
+    pub async fn withdraw(&mut self, forwarder: &Forwarder<'_>) -> Ending {
         match &mut self.place {
             WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.withdraw().await),
             WaiterPlace::Remote(exchange, _) => {
                 exchange.withdraw();
-                self.ending(shared).await
+                self.ending(forwarder).await
             }
         }
     }
 
-    pub async fn finish(self, ending: Ending, shared: &Shared, session: &mut Session) -> Attempt<Waited> {
+    pub async fn finish(self, ending: Ending, executor: &Executor<'_>, session: &mut Session) -> Attempt<Waited> {
         match (self.place, ending) {
             (WaiterPlace::Here { group, .. }, Ending::Here(outcome)) => {
-                attempt_of_outcome(outcome, group, shared, session).await
+                attempt_of_outcome(outcome, group, executor, session).await
             }
             (WaiterPlace::Remote(exchange, _), Ending::Remote(received)) => {
                 attempt_of_response(exchange.end(received, session))
@@ -226,9 +227,9 @@ impl<'g> Waiter<'g> {
 }
 
 impl Claim {
-    fn note_gone(&mut self, shared: &Shared) {
+    fn note_gone(&mut self, forwarder: &Forwarder<'_>) {
         if self.departure.is_none() {
-            self.departure = self.group.map(|group| shared.departures.begin(group, self.leader));
+            self.departure = self.group.map(|group| forwarder.departures.begin(group, self.leader));
         }
     }
 }
@@ -239,9 +240,9 @@ async fn admit(
     group: &Group,
     request: &BlockingRequest,
     patience: Patience,
-    shared: &Shared,
+    executor: &Executor<'_>,
 ) -> Result<([Option<Grant>; 2], bool), WireError> {
-    let (budget, row, args) = (&shared.clients.budget, request.target.row, request.args.args());
+    let (budget, row, args) = (&executor.limits.budget, request.target.row, request.args.args());
     let (count, name_bytes) = (keys_of(row, &args).count(), args.span());
     let keys =
         Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, is_wait: true, ..Registration::default() };
@@ -278,7 +279,7 @@ async fn noting_close<T>(work: impl Future<Output = T>, output: &mut Output<'_>,
 async fn attempt_of_outcome(
     outcome: ChunkOutcome,
     group: &Group,
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &mut Session,
 ) -> Attempt<Waited> {
     match outcome {
@@ -287,7 +288,7 @@ async fn attempt_of_outcome(
                 jobs.into_iter().for_each(|job| job.job.run(reply));
                 reply.fill_in();
             };
-            compute_reply(write, shared, session)
+            compute_reply(write, &executor.limits, session)
                 .await
                 .map_or(Attempt::Unknown, |mut reply| Attempt::Done(Waited::Served(reply.take())))
         }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::client::fetching::fetch_ahead;
 use crate::client::reply_locations::may_adopt;
 use crate::client::session::Session;
-use crate::state::{Account, Buffer, Meter, Reservation, Shared, Shortage};
+use crate::state::{Account, Buffer, Meter, ReplyLimits, Reservation, Shortage};
 
 /// A long reply is copied in parts of this size.
 const PART_BYTES: usize = 1 << 20;
@@ -33,7 +33,7 @@ impl Admitted {
     pub async fn first_of(
         jobs: &mut [impl AsMut<Job>],
         reserved: Option<Reservation>,
-        shared: &Shared,
+        limits: &ReplyLimits<'_>,
         account: &Account,
     ) -> Result<Self, Shortage> {
         let place_count = jobs[0].as_mut().cold_read().map(|read| read.places().len());
@@ -41,7 +41,7 @@ impl Admitted {
             // An earlier job's fetch has covered it.
             Some(0) => Ok(Self::Counted(None)),
             Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await.map(Self::Counted),
-            None => Box::pin(Self::while_there_is_room(reserved, shared, account)).await,
+            None => Box::pin(Self::while_there_is_room(reserved, limits, account)).await,
         }
     }
 
@@ -52,12 +52,12 @@ impl Admitted {
     pub async fn compute(
         self,
         write: impl FnOnce(&mut Reply) + Send + 'static,
-        shared: &Shared,
+        limits: &ReplyLimits<'_>,
         session: &Session,
     ) -> Option<Reply> {
         let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
         let (permit, grant) = match self {
-            Self::Counted(grant) => (shared.computing.clone().acquire_owned().await.ok()?, grant),
+            Self::Counted(grant) => (limits.computing.clone().acquire_owned().await.ok()?, grant),
             Self::Permitted(permit) => (permit, None),
         };
         let work = move || {
@@ -76,11 +76,11 @@ impl Admitted {
 
     async fn while_there_is_room(
         reserved: Option<Reservation>,
-        shared: &Shared,
+        limits: &ReplyLimits<'_>,
         account: &Account,
     ) -> Result<Self, Shortage> {
         let has_pass = reserved.is_some_and(|reservation| reservation.has_pass);
-        let (mut acquiring, mut permit) = (pin!(shared.computing.clone().acquire_owned()), None);
+        let (mut acquiring, mut permit) = (pin!(limits.computing.clone().acquire_owned()), None);
         while has_pass || account.has_room() {
             if let Some(permit) = permit {
                 return Ok(Self::Permitted(permit));
@@ -94,13 +94,13 @@ impl Admitted {
 /// Waits for room, and then is like [`Admitted::compute`]. For work that holds no records, or cannot be repeated.
 pub async fn compute_reply(
     write: impl FnOnce(&mut Reply) + Send + 'static,
-    shared: &Shared,
+    limits: &ReplyLimits<'_>,
     session: &Session,
 ) -> Option<Reply> {
     let mut reserved = None;
     loop {
-        match Admitted::while_there_is_room(reserved, shared, &session.client.account).await {
-            Ok(admitted) => return admitted.compute(write, shared, session).await,
+        match Admitted::while_there_is_room(reserved, limits, &session.client.account).await {
+            Ok(admitted) => return admitted.compute(write, limits, session).await,
             Err(shortage) => reserved = Some(Reservation::wait(&session.client, shortage).await),
         }
     }

@@ -4,22 +4,22 @@
 //! refuses their writes, and subscribers would wait for messages that are now published elsewhere. This happens once,
 //! so that readers and operators can connect again.
 
-use std::sync::Arc;
-
-use crate::state::{Shared, Signal};
+use crate::state::{Clients, LocalNode, Signal};
 
 /// Runs until aborted, on servers and on proxies.
-pub async fn close_clients_on_demotion(shared: Arc<Shared>) {
-    let replicas = &shared.replication.replicas;
+pub async fn close_clients_on_demotion(local: &LocalNode, clients: &Clients) {
+    let replicas = &local.replication.replicas;
     let (mut topologies, mut before) = (replicas.newest_topologies(), replicas.newest_topology());
     while topologies.changed().await.is_ok() {
         let topology = replicas.newest_topology();
         // A cluster that is founded as a standby has never been a source.
         let was_source = before.pairing().version > 0 && before.pairing().source().is_none();
         if was_source && topology.pairing().source().is_some() {
-            let clients = shared.clients.count();
-            tracing::warn!(clients, "this cluster is now a standby, and disconnects its clients so that they move");
-            shared.clients.send_all(Signal::Drain);
+            tracing::warn!(
+                clients = clients.count(),
+                "this cluster is now a standby, and disconnects its clients so that they move"
+            );
+            clients.send_all(Signal::Drain);
         }
         before = topology;
     }

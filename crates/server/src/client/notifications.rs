@@ -24,14 +24,15 @@ use kvorum_protocol::{Protocol, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{Epoch, GroupId, Hints, Topology};
+use tokio::sync::broadcast;
 
-use crate::state::Shared;
+use crate::state::Resharding;
 
 const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 
 /// Runs until aborted.
-pub async fn notify_clients(shared: Arc<Shared>) {
-    let replication = &shared.replication;
+pub async fn notify_clients(resharding: &Resharding<'_>, pushes: &broadcast::Sender<Bytes>) {
+    let replication = &resharding.local.replication;
     let mut topologies = replication.replicas.newest_topologies();
     let mut told = Told::new(replication.replicas.newest_topology());
     loop {
@@ -39,10 +40,10 @@ pub async fn notify_clients(shared: Arc<Shared>) {
             return;
         }
         // Or a job would end when somebody asks for it.
-        shared.migrations.follow(&replication.replicas.newest_topology(), Timestamp::wall_now());
+        resharding.migrations.follow(&replication.replicas.newest_topology(), Timestamp::wall_now());
         for push in told.look(replication.replicas.newest_topology(), &replication.routes.hints()) {
             // Nobody may have asked for it.
-            let _ = shared.notifications.send(push);
+            let _ = pushes.send(push);
         }
         tokio::time::sleep(TOLD_TOGETHER).await;
     }

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 
 use crate::client::reply_locations::Rest;
 use crate::client::stream::WriteHalf;
-use crate::state::{Account, Activity, Buffer, Client, Mailbox, SOCKET_BYTES, Shared};
+use crate::state::{Account, Activity, Buffer, Client, Mailbox, ReplyLimits, SOCKET_BYTES};
 
 /// Reply bytes that may wait on a node without `maxmemory-clients`, all connections together.
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -377,16 +377,16 @@ impl Drop for Output<'_> {
 
 /// Limit on a reply that is built whole before any of it is sent. § Without it, each client that reads nothing could
 /// hold a gigabyte, whatever the other limits are.
-pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
-    growing_reply_bytes_max(&Reply::default(), shared)
+pub fn whole_reply_bytes_max(limits: &ReplyLimits<'_>) -> usize {
+    growing_reply_bytes_max(&Reply::default(), limits)
 }
 
 /// The same for a reply under way. Its meter bounds its memory, unless large values have yet to be copied in.
-pub(crate) fn growing_reply_bytes_max(reply: &Reply, shared: &Shared) -> usize {
-    let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
+pub(crate) fn growing_reply_bytes_max(reply: &Reply, limits: &ReplyLimits<'_>) -> usize {
+    let left = NODE_BYTES_MAX.saturating_sub(limits.output_bytes.load(Ordering::Relaxed));
     let is_copied = reply.meter().is_none() || reply.first_large().is_some();
-    let left = if is_copied { left.min(shared.clients.budget.room.spare_bytes() / 2) } else { left };
-    left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
+    let left = if is_copied { left.min(limits.budget.room.spare_bytes() / 2) } else { left };
+    left.min(limits.local.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 
 /// Ends when the client has closed its side.

@@ -19,7 +19,7 @@ use tokio::sync::broadcast;
 use crate::client::tracking::SessionTracking;
 use crate::client::transaction::{Transaction, Watched};
 use crate::client::write_sampler::WriteSampler;
-use crate::state::{Client, ClientNames, Shared, Signal, SyncOptions};
+use crate::state::{Access, Client, ClientNames, LocalNode, Messaging, Signal, SyncOptions, Users};
 use crate::stats::DenialContext;
 
 /// CLIENT REPLY.
@@ -121,24 +121,25 @@ impl Session {
     }
 
     /// How this connection's reads mark keys for eviction.
-    pub fn marking(&self, shared: &Shared) -> Marking {
+    pub fn marking(&self, local: &LocalNode) -> Marking {
         Marking {
             untouched: self.client.switches.no_touch.load(Ordering::Relaxed),
-            by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
+            by_frequency: local.parameters.tunables().eviction_policy.counts_uses(),
         }
     }
 
     /// Whether the client must send AUTH first. As in Redis, this is checked at each request: a client that connected
     /// while there was a password is let in once the password is removed, unless protected mode keeps it out.
-    pub fn must_authenticate(&self, shared: &Shared) -> bool {
-        !self.authenticated && !shared.is_open_to(self.client.addr.ip())
+    #[inline]
+    pub fn must_authenticate(&self, access: &Access<'_>) -> bool {
+        !self.authenticated && !access.is_open_to(self.client.addr.ip())
     }
 
     /// § Comes before every batch of requests, so that a change of the rules holds for open connections too.
     #[inline]
-    pub fn refresh_permissions(&mut self, shared: &Shared) {
-        if self.users_generation != shared.users.generation() {
-            self.look_up_permissions(shared);
+    pub fn refresh_permissions(&mut self, users: &Users) {
+        if self.users_generation != users.generation() {
+            self.look_up_permissions(users);
         }
     }
 
@@ -153,25 +154,25 @@ impl Session {
     }
 
     /// § Comes before a command is forwarded again, since a leader takes no call that was checked against older users.
-    pub(crate) fn check_again(&mut self, row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), AclError> {
+    pub(crate) fn check_again(&mut self, row: &Row, args: &Args<'_>, access: &Access<'_>) -> Result<(), AclError> {
         let before = self.permissions.clone();
-        self.refresh_permissions(shared);
+        self.refresh_permissions(access.users);
         if Arc::ptr_eq(&before, &self.permissions) {
             return Ok(());
         }
-        self.permissions.check_in(self.database, row, args).inspect_err(|error| self.note_refusal(error, shared))
+        self.permissions.check_in(self.database, row, args).inspect_err(|error| self.note_refusal(error, access))
     }
 
-    pub fn switch_user(&mut self, name: &[u8], shared: &Shared) {
+    pub fn switch_user(&mut self, name: &[u8], users: &Users) {
         self.client.become_user(name);
-        self.look_up_permissions(shared);
+        self.look_up_permissions(users);
     }
 
     #[cold]
-    fn look_up_permissions(&mut self, shared: &Shared) {
-        self.users_generation = shared.users.generation();
-        self.users_version = shared.users.version();
-        if let Some(account) = shared.users.get(&self.client.user()) {
+    fn look_up_permissions(&mut self, users: &Users) {
+        self.users_generation = users.generation();
+        self.users_version = users.version();
+        if let Some(account) = users.get(&self.client.user()) {
             self.permissions = account.permissions.clone();
         } else {
             self.permissions = Permissions::none();
@@ -181,10 +182,10 @@ impl Session {
 
     /// Records a request that the user's rules have refused.
     #[cold]
-    pub fn note_refusal(&self, error: &AclError, shared: &Shared) {
+    pub fn note_refusal(&self, error: &AclError, access: &Access<'_>) {
         let context = if self.transaction.is_some() { DenialContext::Transaction } else { DenialContext::TopLevel };
         if let AclError::Denied(denial) = error {
-            shared.note_denial(denial, 1, context, &self.client);
+            access.note_denial(denial, 1, context, &self.client);
         }
     }
 
@@ -259,9 +260,9 @@ impl Session {
     }
 
     /// RESET: as if the client had just connected.
-    pub fn reset(&mut self, shared: &Shared) {
-        self.authenticated = shared.is_open_to(self.client.addr.ip());
-        self.switch_user(DEFAULT_USER, shared);
+    pub fn reset(&mut self, access: &Access<'_>, messaging: &Messaging<'_>) {
+        self.authenticated = access.is_open_to(self.client.addr.ip());
+        self.switch_user(DEFAULT_USER, access.users);
         // A reply that is skipped stays so, this one's too.
         if self.reply_mode != ReplyMode::SkipThis {
             self.reply_mode = ReplyMode::On;
@@ -269,9 +270,9 @@ impl Session {
         self.transaction = None;
         self.take_watched();
         self.set_protocol(Protocol::Resp2);
-        shared.pubsub.forget(&self.client);
-        shared.monitors.remove(&self.client);
-        self.stop_tracking(shared);
+        messaging.subscriptions.forget(&self.client);
+        messaging.monitors.remove(&self.client);
+        self.stop_tracking(messaging.tracker);
         // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
         self.client.mailbox.clear();
         self.select(0);

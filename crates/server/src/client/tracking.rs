@@ -6,7 +6,7 @@ use kvorum_group::{Cue, Observation};
 use kvorum_protocol::Args;
 
 use crate::client::session::Session;
-use crate::state::{Shared, TrackingMode};
+use crate::state::{LocalNode, Tracker, TrackingMode};
 
 /// The session's copy of what the tracker knows of it.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -28,8 +28,8 @@ pub struct Cueing {
 impl Session {
     /// `None` for the usual connection, none of whose commands needs a cue.
     #[inline]
-    pub fn cueing(&self, shared: &Shared) -> Option<Cueing> {
-        let events = shared.parameters.keyspace_events();
+    pub fn cueing(&self, local: &LocalNode) -> Option<Cueing> {
+        let events = local.parameters.keyspace_events();
         let reports_misses = events.is_on() && events.has('m');
         (self.tracking.is_some() || reports_misses).then(|| Cueing {
             client: self.client.id,
@@ -54,36 +54,36 @@ impl Session {
     }
 
     /// To be called after a transaction's CLIENT subcommand, which has run after the transaction's reads.
-    pub fn settle_queued(&mut self, command: ClientCommand, shared: &Shared) {
+    pub fn settle_queued(&mut self, command: ClientCommand, tracker: &Tracker) {
         let Some(tracking) = &mut self.tracking else { return };
         tracking.has_exception = false;
         // § Those reads were not tracked.
         if command == ClientCommand::Tracking {
-            shared.tracker.invalidate_for(&self.client, None);
+            tracker.invalidate_for(&self.client, None);
         }
     }
 
     /// Registers the keys of a blocking read. The result is for [`Self::end_blocking_read`].
-    pub fn begin_blocking_read(&self, row: &'static Row, args: &Args<'_>, shared: &Shared) -> Option<u64> {
+    pub fn begin_blocking_read(&self, row: &'static Row, args: &Args<'_>, tracker: &Tracker) -> Option<u64> {
         let tracking = self.tracking.filter(|_| matches!(row.run, Run::Read(_)))?;
-        let invalidation_count = shared.tracker.invalidation_count(&self.client);
+        let invalidation_count = tracker.invalidation_count(&self.client);
         if tracking.tracks_reads() {
-            shared.tracker.observe(vec![Observation::Read { client: self.client.id, keys: keys_of(row, args) }]);
+            tracker.observe(vec![Observation::Read { client: self.client.id, keys: keys_of(row, args) }]);
         }
         (tracking.tracks_reads() || tracking.mode == TrackingMode::Broadcast).then_some(invalidation_count)
     }
 
     /// § Pushes pass a command that waits, so an invalidation may have overtaken the reply that it concerns. If any was
     /// sent meanwhile, the keys are invalidated again behind the reply.
-    pub fn end_blocking_read(&self, invalidation_count: u64, row: &'static Row, args: &Args<'_>, shared: &Shared) {
-        if shared.tracker.invalidation_count(&self.client) != invalidation_count {
-            shared.tracker.invalidate_for(&self.client, Some(&kvorum_command::keys_of(row, args).collect::<Vec<_>>()));
+    pub fn end_blocking_read(&self, invalidation_count: u64, row: &'static Row, args: &Args<'_>, tracker: &Tracker) {
+        if tracker.invalidation_count(&self.client) != invalidation_count {
+            tracker.invalidate_for(&self.client, Some(&kvorum_command::keys_of(row, args).collect::<Vec<_>>()));
         }
     }
 
-    pub fn stop_tracking(&mut self, shared: &Shared) {
+    pub fn stop_tracking(&mut self, tracker: &Tracker) {
         self.tracking = None;
-        shared.tracker.stop(&self.client);
+        tracker.stop(&self.client);
     }
 }
 

@@ -10,11 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvorum_raft::WriteTrace;
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::metrics::{StageTimes, WriteStage};
+use kvorum_runtime::metrics::StageTimes;
 use parking_lot::Mutex;
-
-use crate::state::Shared;
-use crate::stats::LatencyEvent;
 
 /// One writing pipeline in this many is sampled. A prime, so that an application that repeats a cycle of commands has
 /// each of them sampled.
@@ -57,29 +54,14 @@ impl WriteSampler {
         self.received = None;
     }
 
-    /// Call this when the replies have been handed to the socket.
+    /// Call this when the replies have been handed to the socket. Returns the sample, if the pipeline had one.
     #[inline]
-    pub fn end_pipeline(&mut self, shared: &Shared) {
-        if let Some(times) = self.take_sample() {
-            record(times, shared);
-        }
-    }
-
-    #[inline]
-    fn take_sample(&mut self) -> Option<StageTimes> {
+    pub fn end_pipeline(&mut self) -> Option<StageTimes> {
         if !std::mem::take(self.has_written.get_mut()) {
             return None;
         }
         self.skipped_count = self.skipped_count.checked_sub(1).unwrap_or(PERIOD - 1);
         self.trace.get_mut().take()?.stages(self.received?, Boottime::now())
-    }
-}
-
-#[cold]
-fn record(times: StageTimes, shared: &Shared) {
-    shared.stats.write_stages.record(times);
-    for (stage, time) in WriteStage::ALL.into_iter().zip(times) {
-        shared.note_latency(LatencyEvent::Write(stage), u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     }
 }
 
@@ -90,10 +72,10 @@ mod tests {
     /// Runs a pipeline of reads and one that writes. True if the write is traced.
     fn is_traced(sampler: &mut WriteSampler) -> bool {
         sampler.begin_pipeline();
-        assert_eq!(sampler.take_sample(), None);
+        assert_eq!(sampler.end_pipeline(), None);
         sampler.begin_pipeline();
         let trace = sampler.trace_chunk();
-        assert_eq!(sampler.take_sample(), None, "a chunk that was not applied is no sample");
+        assert_eq!(sampler.end_pipeline(), None, "a chunk that was not applied is no sample");
         trace.is_some()
     }
 

@@ -105,7 +105,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         }
         let password = own.iter().find(|(name, _)| name.eq_ignore_ascii_case("requirepass"));
         if let Some((_, password)) = password {
-            acl::replace_default_password(&shared, password).await.map_err(|failure| failure.to_string())?;
+            acl::replace_default_password(&shared.access(), password).await.map_err(|failure| failure.to_string())?;
         }
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
         shared.tracker.trim();
@@ -159,8 +159,8 @@ fn reset_statistics(shared: &Shared) {
     kvorum_runtime::task::reset_longest_stretch();
     let counters: Vec<_> =
         shared.replication.replicas.groups().iter().map(|group| group.keyspace().counters()).collect();
-    let (hits, misses) = lookups(shared);
-    let (peer_read_bytes, peer_written_bytes) = shared.peer_bytes();
+    let (hits, misses) = lookups(&shared.local);
+    let (peer_read_bytes, peer_written_bytes) = shared.local.peer_bytes();
     shared.rates.reset(Baseline {
         expired: counters.iter().map(|counters| counters.expired).sum(),
         evicted: counters.iter().map(|counters| counters.evicted).sum(),
@@ -210,7 +210,7 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
             write_file(&writer, &path, Some(&lines)).map_err(rewrite_error)?;
             Ok(record)
         };
-        acl::save_with(&shared, write).await
+        acl::save_with(&shared.access(), write).await
     } else {
         kvorum_raft::blocking(move || write_file(&writer, &path, None)).await.flatten().map_err(rewrite_error)
     }

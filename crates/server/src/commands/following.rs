@@ -6,7 +6,7 @@ use kvorum_protocol::Args;
 use kvorum_topology::{FollowSource, LinkState};
 
 use crate::commands::context::CommandContext;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 const HOST_BYTES_MAX: usize = 255;
 /// The user's name and password together.
@@ -21,7 +21,7 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
             return WireError::FromSentinel.reply(context.reply);
         }
     }
-    match parse_replica_of(&args.behind(1), context.shared) {
+    match parse_replica_of(&args.behind(1), &context.shared.local) {
         Err(error) => error.reply(context.reply),
         Ok(change) => match context.shared.replication.settings.change_following(&change).await {
             Ok(()) => context.reply.ok(),
@@ -31,9 +31,9 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 /// Parses REPLICAOF's arguments. Omitted values come from this node's settings.
-pub fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<FollowChange, WireError> {
+pub fn parse_replica_of(args: &Args<'_>, local: &LocalNode) -> Result<FollowChange, WireError> {
     let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
-    let setting = |name| shared.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
+    let setting = |name| local.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
     let words: Vec<&str> = args.iter().map(str::from_utf8).collect::<Result<_, _>>().map_err(|_| WireError::Syntax)?;
     let (host, port, mut options) = match &words[..] {
         [no, one] if is(no, "no") && is(one, "one") => return Ok(FollowChange::End),

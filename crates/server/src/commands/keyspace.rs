@@ -26,16 +26,17 @@ use crate::commands::scan::append_keys;
 use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
 use crate::leader::{Deadline, refusal_of_flush};
 use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::state::Shared;
+use crate::state::{LocalNode, ReplyLimits};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let protocol = context.reply.protocol();
     let filter = KeyFilter { database: context.session.database, pattern: Some(&args[1]), type_name: None };
     let found = if context.shared.config.cluster_enabled {
-        read_whole(context.shared, |groups| find_keys(filter, groups, protocol, context.shared)).await
+        let limits = context.shared.reply_limits();
+        read_whole(limits.local, |groups| find_keys(filter, groups, protocol, &limits)).await
     } else {
-        across::find_keys(context.shared, context.session, filter).await
+        across::find_keys(&context.shared.executor(), context.session, filter).await
     };
     match found {
         Ok((count, mut found)) => {
@@ -66,14 +67,14 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// § A slot that moves between two of these groups may be found in both or in neither. Its new group may serve it
 /// before the old one has counted the departure, so the count is taken by `read_led`, which waits for the outcome of
 /// moves.
-async fn read_whole<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
+async fn read_whole<T, F>(local: &LocalNode, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
     let mut deadline = Deadline::default();
     let read = &read;
     loop {
-        let found = read_all(shared, |groups| async move {
+        let found = read_all(local, |groups| async move {
             let before: u64 = groups.iter().map(|group| group.departures()).sum();
             let found = read(groups.clone()).await?;
             let mut after = 0;
@@ -85,7 +86,7 @@ where
         if let Some(found) = found.await? {
             return Ok(found);
         }
-        if deadline.is_over(shared) {
+        if deadline.is_over(local) {
             return Err(WireError::LeadershipMoved);
         }
         tokio::task::yield_now().await;
@@ -97,16 +98,16 @@ async fn find_keys(
     filter: KeyFilter<'_>,
     groups: Vec<Arc<Group>>,
     protocol: Protocol,
-    shared: &Shared,
+    limits: &ReplyLimits<'_>,
 ) -> Result<(usize, Reply), ReadAllError> {
     let mut found = Reply::new(protocol);
-    found.set_meter(shared.clients.budget.room.replies.clone());
+    found.set_meter(limits.budget.room.replies.clone());
     let mut count = 0;
     let mut cursor = 0;
     loop {
         let slice = read_slice(&groups, cursor, SLICE_KEYS, filter).await?;
         count += slice.keys.len();
-        let bytes_max = growing_reply_bytes_max(&found, shared);
+        let bytes_max = growing_reply_bytes_max(&found, limits);
         append_keys(slice.keys, &mut found, bytes_max)?;
         cursor = slice.next;
         if cursor == 0 {
@@ -119,9 +120,11 @@ async fn find_keys(
 pub async fn database_size(context: &mut CommandContext<'_>) {
     let database = context.session.database;
     let counted = if context.shared.config.cluster_enabled {
-        read_whole(context.shared, |groups| count_keys(groups, database)).await
+        read_whole(&context.shared.local, |groups| count_keys(groups, database)).await
     } else {
-        across::count_keys(context.shared, context.session).await.map(|counts| counts[usize::from(database)].keys)
+        across::count_keys(&context.shared.executor(), context.session)
+            .await
+            .map(|counts| counts[usize::from(database)].keys)
     };
     match counted {
         Ok(count) => context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
@@ -141,13 +144,13 @@ pub async fn random_key(context: &mut CommandContext<'_>) {
     let (database, seed) = (context.session.database, random::draw_u64());
     let draw = |groups| draw_from(groups, database, seed);
     let drawn = if context.shared.config.cluster_enabled {
-        match read_all(context.shared, draw).await {
+        match read_all(&context.shared.local, draw).await {
             // A slot on its way from one group to another may have been in neither.
-            Ok(None) => read_whole(context.shared, draw).await,
+            Ok(None) => read_whole(&context.shared.local, draw).await,
             drawn => drawn,
         }
     } else {
-        across::random_key(context.shared, context.session).await
+        across::random_key(&context.shared.executor(), context.session).await
     };
     match drawn {
         Ok(Some(key)) => context.reply.bulk(&key),
@@ -189,7 +192,7 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
         return Flow::Continue;
     }
     if database.unwrap_or(0) == 0
-        && let Err(error) = Box::pin(check_indexes_can_be_dropped(context.shared)).await
+        && let Err(error) = Box::pin(check_indexes_can_be_dropped(&context.shared.local)).await
     {
         error.reply(context.reply);
         return Flow::Continue;
@@ -197,7 +200,7 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
     if !context.shared.config.cluster_enabled {
         return across::flush(database, context).await;
     }
-    match flush_led(context.shared, database, context.session.protocol).await {
+    match flush_led(&context.shared.local, database, context.session.protocol).await {
         Flush::Done => finish_flush(database, context).await,
         Flush::Refused(error) => error.reply(context.reply),
         // § Neither OK nor an error would be true.
@@ -208,7 +211,8 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
 
 /// Replies to a flush whose keys are gone. § As in Redis, the search indexes go with the keys of database 0.
 pub(super) async fn finish_flush(database: Option<u8>, context: &mut CommandContext<'_>) {
-    let dropped = if database.unwrap_or(0) == 0 { Box::pin(drop_all_indexes(context.shared)).await } else { Ok(()) };
+    let dropped =
+        if database.unwrap_or(0) == 0 { Box::pin(drop_all_indexes(&context.shared.executor())).await } else { Ok(()) };
     match dropped {
         Ok(()) => context.reply.ok(),
         Err(error) => error.reply(context.reply),
@@ -233,7 +237,7 @@ enum Flush {
 /// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its
 /// group unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by
 /// ops that are queued behind the flushes.
-async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
+async fn flush_led(local: &LocalNode, database: Option<u8>, protocol: Protocol) -> Flush {
     let mut deadline = Deadline::default();
     // Each group's count of departed slots when the first ops were submitted.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
@@ -241,7 +245,7 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
     loop {
         // § An error tells the client that nothing happened, so none may be sent once a group has been emptied.
         let refused = |error| if emptied.is_empty() { Flush::Refused(error) } else { Flush::Unknown };
-        let groups = match settled_groups(shared, &mut deadline).await {
+        let groups = match settled_groups(local, &mut deadline).await {
             Ok(groups) => groups,
             Err(error) => return refused(error),
         };
@@ -256,7 +260,7 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
             return Flush::Unknown;
         }
         // § Like any write, a flush is refused while the disks are full.
-        if let Some(error) = groups.iter().find_map(|group| refusal_of_flush(group, shared)) {
+        if let Some(error) = groups.iter().find_map(|group| refusal_of_flush(group, local)) {
             return refused(error);
         }
         if emptied.is_empty() {
@@ -278,7 +282,7 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
             return Flush::Done;
         }
         deadline.note_attempt(began);
-        if deadline.is_over(shared) {
+        if deadline.is_over(local) {
             return if emptied.is_empty() { Flush::Refused(WireError::ClusterDown) } else { Flush::Unknown };
         }
         tokio::task::yield_now().await;

@@ -40,14 +40,14 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
         let room_bytes = room.group_bytes;
         let task = if reduces { Task::LabelGroups { room_bytes } } else { Task::Labels { room_bytes } };
         let question = |slots| Question::Slots(slots, task).words(&words);
-        let parts = read_slots::<Labelled>(shared, session, (row, args), SlotSet::ALL, question).await?;
+        let parts = read_slots::<Labelled>(&shared.executor(), session, (row, args), SlotSet::ALL, question).await?;
         let needed = |part: &Covered<_>| if let Labelled::NeedsRoom(bytes) = part.value { Some(bytes) } else { None };
         let Some(needed_bytes) = parts.iter().filter_map(needed).max() else { break parts };
         task::drop_elsewhere(parts);
         room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
-    session.check_again(row, args, shared)?;
+    session.check_again(row, args, &shared.access())?;
     let (permissions, database) = (session.permissions.clone(), session.database);
     let write = move |reply: &mut Reply| {
         let permitted = readable(parts, which, &permissions, database, (row, &request.args()));
@@ -56,7 +56,7 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
             error.reply(reply);
         }
     };
-    compute_reply(write, shared, session).await.ok_or(WireError::ClusterDown)
+    compute_reply(write, &shared.reply_limits(), session).await.ok_or(WireError::ClusterDown)
 }
 
 /// § TS.QUERYINDEX leaves out the keys that the user may not read. The other commands fail instead, as in Redis,

@@ -13,11 +13,11 @@ use kvorum_topology::GroupId;
 
 use crate::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
 use crate::per_group::ReadAllError;
-use crate::state::Shared;
+use crate::state::{Forwarder, LocalNode};
 
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
-pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<Arc<Group>>, WireError> {
-    match find_leader(Subject::KeySlot(key_slot), Detour::Forward, 0, shared, &mut Deadline::default()).await? {
+pub async fn route_in_time(key_slot: KeySlot, forwarder: &Forwarder<'_>) -> Result<Option<Arc<Group>>, WireError> {
+    match find_leader(Subject::KeySlot(key_slot), Detour::Forward, 0, forwarder, &mut Deadline::default()).await? {
         Leader::Local(group) => Ok(Some(group)),
         Leader::Remote(_) => Ok(None),
     }
@@ -25,8 +25,8 @@ pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<
 
 /// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a
 /// leader, within bounds.
-async fn led_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
-    let replication = &shared.replication;
+async fn led_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
+    let replication = &local.replication;
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
     // A group that has no slots and is getting none has no keys to wait for.
@@ -36,31 +36,31 @@ async fn led_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<
     let topology = replication.replicas.topology();
     let here = topology.replicas_on(replication.replicas.node()).map(|(group, _)| group);
     for group in here.filter(|group| is_in_use(*group)) {
-        led.extend(led_until(group, shared, deadline).await?);
+        led.extend(led_until(group, local, deadline).await?);
     }
     Ok(led)
 }
 
 /// The groups that this node leads, at a moment when no slot of any of them waits for a move's outcome.
-pub async fn settled_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
+pub async fn settled_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
     loop {
-        let groups = led_groups(shared, deadline).await?;
+        let groups = led_groups(local, deadline).await?;
         if groups.iter().all(|group| group.slot_version().is_some()) {
             return Ok(groups);
         }
-        deadline.check(shared)?;
+        deadline.check(local)?;
         tokio::task::yield_now().await;
     }
 }
 
 /// Runs `read` on the groups that this node leads, again while one of them loses its leader, within bounds.
-pub async fn read_all<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
+pub async fn read_all<T, F>(local: &LocalNode, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let mut retry = Retry::new(shared);
+    let mut retry = Retry::new(local);
     loop {
-        match read(led_groups(shared, &mut retry.deadline).await?).await {
+        match read(led_groups(local, &mut retry.deadline).await?).await {
             Ok(value) => return Ok(value),
             Err(ReadAllError::Refused(error)) => return Err(error),
             Err(ReadAllError::NoLeader) => retry.pause().await?,
@@ -69,16 +69,16 @@ where
 }
 
 /// The group if this node leads it, once it has a leader and none of its slots waits for a move's outcome.
-async fn led_until(id: GroupId, shared: &Shared, deadline: &mut Deadline) -> Result<Option<Arc<Group>>, WireError> {
-    let mut changes = shared.replication.routes.changes();
+async fn led_until(id: GroupId, local: &LocalNode, deadline: &mut Deadline) -> Result<Option<Arc<Group>>, WireError> {
+    let mut changes = local.replication.routes.changes();
     loop {
-        match shared.replication.routes.route_group(id) {
+        match local.replication.routes.route_group(id) {
             Route::Local(group) if group.slot_version().is_some() => return Ok(Some(group)),
             // `Down` means that the group was dissolved, so it has no keys.
             Route::Moved(_) | Route::Down => return Ok(None),
             Route::Local(_) | Route::Park => (),
         }
-        if !deadline.await_change(id, &mut changes, shared).await {
+        if !deadline.await_change(id, &mut changes, local).await {
             return Err(WireError::ClusterDown);
         }
     }

@@ -31,15 +31,17 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             {
                 continue;
             }
-            Question::ListClients { filter, after } => encode(&client_search::page(&filter, after, &shared)),
-            Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &shared)),
-            Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared)),
+            Question::ListClients { filter, after } => {
+                encode(&client_search::page(&filter, after, &shared.diagnostics()))
+            }
+            Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &shared.diagnostics())),
+            Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared.diagnostics())),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
-            Question::Traffic => encode(&traffic::traffic_here(&shared)),
-            Question::Commits => encode(&traffic::commits_here(&shared)),
+            Question::Traffic => encode(&traffic::traffic_here(&shared.diagnostics())),
+            Question::Commits => encode(&traffic::commits_here(&shared.diagnostics())),
             Question::Audience { audience, kind, channel } => encode(&pubsub.own_count(audience, kind, &channel)),
             Question::Names { kind, pattern, after } => {
-                encode(&names_here(&shared, kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())
+                encode(&names_here(&shared.messaging(), kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())
             }
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
             Question::SentinelPort { name } => {
@@ -68,8 +70,10 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::Keys(survey) => {
                 while surveys.try_join_next().is_some() {}
                 if surveys.len() < SURVEYS_AT_ONCE {
-                    let answering = survey.answer(shared.clone());
-                    surveys.start(async move { answering.await.map(|answer| asked.reply.send(&answer)) });
+                    let shared = shared.clone();
+                    surveys.start(async move {
+                        survey.answer(&shared.diagnostics()).await.map(|answer| asked.reply.send(&answer))
+                    });
                 }
                 continue;
             }

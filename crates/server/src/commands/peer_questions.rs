@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::info::key_surveys::Survey;
-use crate::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
+use crate::state::{ClientFilter, FlushStamp, LocalNode, ScriptKind, Unblocked};
 
 /// The longest that a paused peer delays a command. After that it counts as silent and is not asked again.
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -88,29 +88,29 @@ pub struct ScriptStart {
 }
 
 /// The nodes that a command covers besides this one. In cluster mode there are none, since clients ask each node.
-pub fn peers(shared: &Shared) -> Vec<NodeId> {
-    if shared.config.cluster_enabled { Vec::new() } else { shared.replication.peers.responsive_peers() }
+pub fn peers(local: &LocalNode) -> Vec<NodeId> {
+    if local.config.cluster_enabled { Vec::new() } else { local.replication.peers.responsive_peers() }
 }
 
-pub async fn ask<T: DeserializeOwned>(shared: &Shared, node: NodeId, question: &Question) -> Option<T> {
-    ask_within(shared, node, question, ANSWER_WAIT_MAX).await
+pub async fn ask<T: DeserializeOwned>(local: &LocalNode, node: NodeId, question: &Question) -> Option<T> {
+    ask_within(local, node, question, ANSWER_WAIT_MAX).await
 }
 
 pub async fn ask_within<T: DeserializeOwned>(
-    shared: &Shared,
+    local: &LocalNode,
     node: NodeId,
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
-    if question.level() > shared.replication.replicas.topology().level() {
+    if question.level() > local.replication.replicas.topology().level() {
         return None;
     }
-    postcard::from_bytes(&shared.replication.peers.ask_server(node, &encode(question), wait_max).await?).ok()
+    postcard::from_bytes(&local.replication.peers.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 
 /// The answers of those [`peers`] that give one.
-pub async fn ask_all<T: DeserializeOwned>(shared: &Shared, question: &Question) -> Vec<T> {
-    join_all(peers(shared).into_iter().map(|node| ask(shared, node, question))).await.into_iter().flatten().collect()
+pub async fn ask_all<T: DeserializeOwned>(local: &LocalNode, question: &Question) -> Vec<T> {
+    join_all(peers(local).into_iter().map(|node| ask(local, node, question))).await.into_iter().flatten().collect()
 }
 
 pub fn encode(message: &impl Serialize) -> Vec<u8> {

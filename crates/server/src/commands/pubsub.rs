@@ -26,13 +26,13 @@ pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<
 
 /// Like [`publish`], on any node.
 pub async fn publish_asking(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let remote_count = count_elsewhere(context.shared, Audience::Receivers, kind, &args[1]).await;
+    let remote_count = count_elsewhere(&context.shared.messaging(), Audience::Receivers, kind, &args[1]).await;
     publish_beside(remote_count, kind, args, context);
 }
 
 fn publish_beside(remote_count: usize, kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
     context.session.has_published_here = true;
-    match pubsub::publish(context.shared, kind, &args[1], &args[2]) {
+    match pubsub::publish(&context.shared.messaging(), kind, &args[1], &args[2]) {
         Ok(count) => context.reply.integer(count.saturating_add(remote_count) as i64),
         Err(error) => WireError::from(error).reply(context.reply),
     }
@@ -104,7 +104,7 @@ async fn answer(
             let _grant = shared.clients.budget.admit_registration(registration).await?;
             shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;
             // § A change of the user's channels since the request was checked has not seen these subscriptions.
-            session.refresh_permissions(shared);
+            session.refresh_permissions(&shared.users);
             if !args.iter().skip(1).all(|name| session.permissions.allows_subscription(kind, name)) {
                 shared.pubsub.forget(&session.client);
                 session.client.send(Signal::Kill);
@@ -121,14 +121,14 @@ async fn answer(
         PubsubCommand::Numsub(kind) => {
             reply.array(2 * (args.len() - 2));
             for channel in args.iter().skip(2) {
-                let remote_count = count_elsewhere(shared, Audience::Subscribers, kind, channel).await;
+                let remote_count = count_elsewhere(&shared.messaging(), Audience::Subscribers, kind, channel).await;
                 let own_count = shared.pubsub.own_count(Audience::Subscribers, kind, channel);
                 reply.bulk(channel);
                 reply.integer(own_count.saturating_add(remote_count) as i64);
             }
         }
         PubsubCommand::Numpat => {
-            reply.integer(names_everywhere(shared, SubscriptionKind::Pattern, None).await?.len() as i64)
+            reply.integer(names_everywhere(&shared.messaging(), SubscriptionKind::Pattern, None).await?.len() as i64)
         }
     }
     Ok(())
@@ -143,8 +143,8 @@ async fn list_channels(
     if args.len() > 3 {
         return Err(WireError::UnknownSubcommandOrArity { name: WireError::echo(&args[1]), container: "PUBSUB" });
     }
-    let channels = names_everywhere(shared, kind.into(), args.get(2)).await?;
-    if channels.iter().map(|channel| channel.len()).sum::<usize>() > whole_reply_bytes_max(shared) {
+    let channels = names_everywhere(&shared.messaging(), kind.into(), args.get(2)).await?;
+    if channels.iter().map(|channel| channel.len()).sum::<usize>() > whole_reply_bytes_max(&shared.reply_limits()) {
         return Err(PubsubError::TooManyChannels.into());
     }
     reply.array(channels.len());

@@ -14,7 +14,7 @@ use crate::commands::pubsub::{self, Setting};
 use crate::commands::scripts::{function, script};
 use crate::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
 use crate::per_group::await_earlier_messages;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
 pub fn runs_inline(command: NodeCommand) -> bool {
@@ -69,7 +69,7 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
 
 /// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
 pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    if let Some(refusal) = refusal(command, args, context.shared).await {
+    if let Some(refusal) = refusal(command, args, &context.shared.local).await {
         context.reply.error(&refusal);
         return Flow::Continue;
     }
@@ -88,7 +88,9 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Quit => return quit(context),
         NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
-        NodeCommand::Command(which) => command_reply_with(&context.shared.command_names, which, args, context.reply),
+        NodeCommand::Command(which) => {
+            command_reply_with(&context.shared.local.command_names, which, args, context.reply)
+        }
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,
         NodeCommand::Clusterscan => scan::clusterscan(args, context).await,
@@ -112,15 +114,20 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::HotKeys(which) => Box::pin(hot_keys::run(which, args, context)).await,
         NodeCommand::Memory(which) => memory::run(which, context),
         NodeCommand::Debug => observe::debug(args, context).await,
-        NodeCommand::Save => backup::save(context.shared, &context.session.client, context.reply).await,
-        NodeCommand::Bgsave => backup::background_save(args, context.shared, context.reply),
-        NodeCommand::Bgrewriteaof => backup::background_rewrite(context.shared, context.reply),
-        NodeCommand::Replconf => backup::replconf(args, context.shared, context.session, context.reply).await,
+        NodeCommand::Save => backup::save(&context.shared.backups(), &context.session.client, context.reply).await,
+        NodeCommand::Bgsave => backup::background_save(args, &context.shared.backups(), context.reply),
+        NodeCommand::Bgrewriteaof => backup::background_rewrite(&context.shared.backups(), context.reply),
+        NodeCommand::Replconf => backup::replconf(args, &context.shared.local, context.session, context.reply).await,
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(kind) => {
-            await_earlier_messages(context.shared.replication.replicas.node(), context.shared, context.session).await;
+            await_earlier_messages(
+                context.shared.replication.replicas.node(),
+                &context.shared.executor(),
+                context.session,
+            )
+            .await;
             Box::pin(pubsub::publish_asking(kind, args, context)).await;
         }
         NodeCommand::Ping
@@ -138,11 +145,11 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
     Flow::Continue
 }
 
-async fn refusal(command: NodeCommand, args: &Args<'_>, shared: &Shared) -> Option<String> {
-    if super::standby::lacks_keys_for(command, shared).await {
+async fn refusal(command: NodeCommand, args: &Args<'_>, local: &LocalNode) -> Option<String> {
+    if super::standby::lacks_keys_for(command, local).await {
         return Some(WireError::Loading.to_string());
     }
-    shared.replication.replicas.is_proxy().then(|| proxy::refusal(command, args))?.map(str::to_owned)
+    local.replication.replicas.is_proxy().then(|| proxy::refusal(command, args))?.map(str::to_owned)
 }
 
 fn quit(context: &mut CommandContext<'_>) -> Flow {

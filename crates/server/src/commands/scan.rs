@@ -62,13 +62,15 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         let mut options = parse(args)?;
         options.filter.database = context.session.database;
         if context.shared.config.cluster_enabled {
-            read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
+            read_all(&context.shared.local, |groups| collect(&options, &context.shared.scan_marks, groups)).await
         } else {
             scan_cluster(&options, ScanScope { command: "scan", key_slot: None }, context).await
         }
     };
     match outcome.await {
-        Ok(Slice { keys, next }) => reply_keys(keys, next, whole_reply_bytes_max(context.shared), context.reply),
+        Ok(Slice { keys, next }) => {
+            reply_keys(keys, next, whole_reply_bytes_max(&context.shared.reply_limits()), context.reply)
+        }
         Err(error) => error.reply(context.reply),
     }
 }
@@ -87,7 +89,9 @@ pub async fn clusterscan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         scan_cluster(&options, ScanScope { command: "clusterscan", key_slot }, context).await
     };
     match outcome.await {
-        Ok(Slice { keys, next }) => reply_keys(keys, next, whole_reply_bytes_max(context.shared), context.reply),
+        Ok(Slice { keys, next }) => {
+            reply_keys(keys, next, whole_reply_bytes_max(&context.shared.reply_limits()), context.reply)
+        }
         Err(error) => error.reply(context.reply),
     }
 }
@@ -103,7 +107,8 @@ async fn scan_cluster(
     let tag_in = |bits: u64| (bits % (1 << TAG_BITS)) as u32;
     let position = position_of(options.cursor, tag_in(options.cursor >> MARK_SHIFT));
     let Slice { keys, next } =
-        across::scan_slice(context.shared, context.session, scope, position, options.count, options.filter).await?;
+        across::scan_slice(&context.shared.executor(), context.session, scope, position, options.count, options.filter)
+            .await?;
     Ok(Slice { keys, next: cursor_of(tag_in(next).into(), next, tag_in(next)) })
 }
 

@@ -7,7 +7,7 @@ use kvorum_protocol::Args;
 use kvorum_topology::Login;
 
 use crate::commands::context::CommandContext;
-use crate::state::Shared;
+use crate::state::{Access, LocalNode};
 
 pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
@@ -18,7 +18,7 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
     }
-    match Box::pin(order(args, shared)).await {
+    match Box::pin(order(args, &shared.access())).await {
         Ok(true) => reply.ok(),
         Ok(false) => WireError::Syntax.reply(reply),
         Err(error) => reply.error(&format!("ERR {error}")),
@@ -26,21 +26,21 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 /// § Whether this command would list or count only a part of the keys, because a copy is being loaded.
-pub async fn lacks_keys_for(command: NodeCommand, shared: &Shared) -> bool {
+pub async fn lacks_keys_for(command: NodeCommand, local: &LocalNode) -> bool {
     use NodeCommand as C;
     matches!(command, C::Keys | C::Scan | C::Clusterscan | C::Randomkey | C::Dbsize)
-        && shared.replication.replicas.topology().pairing().source().is_some()
-        && Box::pin(shared.replication.settings.check_source_loaded()).await.is_err()
+        && local.replication.replicas.topology().pairing().source().is_some()
+        && Box::pin(local.replication.settings.check_source_loaded()).await.is_err()
 }
 
 /// False if the words are no order.
-async fn order(args: &Args<'_>, shared: &Shared) -> Result<bool, OrderError> {
-    let site = Site::new(shared.replication.clone(), &shared.config, dial_by_tcp(&shared.config));
+async fn order(args: &Args<'_>, access: &Access<'_>) -> Result<bool, OrderError> {
+    let site = Site::new(access.local.replication.clone(), &access.local.config, dial_by_tcp(&access.local.config));
     let is = |at: usize, keyword: &str| args[at].eq_ignore_ascii_case(keyword.as_bytes());
     let login = || parse_login(str::from_utf8(&args[2]).unwrap_or_default());
     let way_back = || {
         let back = if args.len() == 2 { site.usual_way_back() } else { Some(login()?) };
-        Ok::<_, OrderError>(back.filter(|back| admits(back, shared)))
+        Ok::<_, OrderError>(back.filter(|back| admits(back, access)))
     };
     match args.len() {
         4 if is(1, "promote") && is(2, "force") && is(3, "accept-missing") => site.promote_without_missing().await?,
@@ -56,7 +56,7 @@ async fn order(args: &Args<'_>, shared: &Shared) -> Result<bool, OrderError> {
     Ok(true)
 }
 
-fn admits(login: &Login, shared: &Shared) -> bool {
-    let account = shared.users.get(login.user.as_deref().unwrap_or("default").as_bytes());
+fn admits(login: &Login, access: &Access<'_>) -> bool {
+    let account = access.users.get(login.user.as_deref().unwrap_or("default").as_bytes());
     account.is_some_and(|account| account.user.accepts(login.password.as_deref().unwrap_or("").as_bytes()))
 }

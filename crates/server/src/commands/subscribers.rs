@@ -13,46 +13,56 @@ use kvorum_command::{Audience, ChannelKind, SubscriptionKind, WireError};
 use kvorum_topology::NodeId;
 
 use crate::commands::peer_questions::{PIECE_BYTES_MAX, Question, ask, peers};
-use crate::state::Shared;
+use crate::state::Messaging;
 
 /// A name that a peer lists takes about this much beside its bytes, and is then copied into a reply.
 const LISTED_NAME_BYTES: usize = 64;
 
 /// The channel's audience on the other nodes.
-pub async fn count_elsewhere(shared: &Shared, audience: Audience, kind: ChannelKind, channel: &[u8]) -> usize {
-    let (count, partial) = shared.remote_listeners.count(audience, kind, channel);
+pub async fn count_elsewhere(
+    messaging: &Messaging<'_>,
+    audience: Audience,
+    kind: ChannelKind,
+    channel: &[u8],
+) -> usize {
+    let (count, partial) = messaging.remote_listeners.count(audience, kind, channel);
     if partial.is_empty() {
         return count;
     }
     let question = &Question::Audience { audience, kind, channel: Bytes::copy_from_slice(channel) };
-    let responsive = peers(shared);
+    let responsive = peers(messaging.local);
     let asked = partial.into_iter().filter(|(node, _)| responsive.contains(node));
     let answers =
-        asked.map(|(node, copied)| async move { Some((ask::<usize>(shared, node, question).await?, copied)) });
+        asked.map(|(node, copied)| async move { Some((ask::<usize>(messaging.local, node, question).await?, copied)) });
     let answers = Box::pin(join_all(answers)).await;
     answers.into_iter().flatten().fold(count, |count, (exact, copied)| (count - copied).saturating_add(exact))
 }
 
 /// The names with subscribers on any node, each once; with a `pattern`, those that match it.
 pub async fn names_everywhere(
-    shared: &Shared,
+    messaging: &Messaging<'_>,
     kind: SubscriptionKind,
     pattern: Option<&[u8]>,
 ) -> Result<BTreeSet<Arc<[u8]>>, WireError> {
-    let mut names = shared.pubsub.names(kind, pattern)?;
-    let partial = shared.remote_listeners.partial_origins();
+    let mut names = messaging.subscriptions.names(kind, pattern)?;
+    let partial = messaging.remote_listeners.partial_origins();
     if !partial.is_empty() {
-        for node in peers(shared).into_iter().filter(|node| partial.contains(node)) {
-            Box::pin(add_names_of(node, kind, pattern, &mut names, shared)).await?;
+        for node in peers(messaging.local).into_iter().filter(|node| partial.contains(node)) {
+            Box::pin(add_names_of(node, kind, pattern, &mut names, messaging)).await?;
         }
     }
     Ok(names)
 }
 
 /// The answer to [`Question::Names`]. `None` if the question is damaged, or its pattern takes too long.
-pub fn names_here(shared: &Shared, kind: u8, pattern: Option<&[u8]>, after: Option<&[u8]>) -> Option<Vec<Bytes>> {
+pub fn names_here(
+    messaging: &Messaging<'_>,
+    kind: u8,
+    pattern: Option<&[u8]>,
+    after: Option<&[u8]>,
+) -> Option<Vec<Bytes>> {
     let kind = *SubscriptionKind::ALL.get(usize::from(kind))?;
-    shared.pubsub.own_names(kind, pattern, after, PIECE_BYTES_MAX).ok()
+    messaging.subscriptions.own_names(kind, pattern, after, PIECE_BYTES_MAX).ok()
 }
 
 async fn add_names_of(
@@ -60,17 +70,17 @@ async fn add_names_of(
     kind: SubscriptionKind,
     pattern: Option<&[u8]>,
     names: &mut BTreeSet<Arc<[u8]>>,
-    shared: &Shared,
+    messaging: &Messaging<'_>,
 ) -> Result<(), WireError> {
     let (mut after, mut bytes) = (None, 0);
     loop {
         let question = Question::Names { kind: kind as u8, pattern: pattern.map(Bytes::copy_from_slice), after };
-        let page: Vec<Bytes> = ask(shared, node, &question).await.unwrap_or_default();
+        let page: Vec<Bytes> = ask(messaging.local, node, &question).await.unwrap_or_default();
         let Some(last) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         bytes += page.iter().map(|name| LISTED_NAME_BYTES + name.len()).sum::<usize>();
         // § These names did not fit before. One page is as small as the other buffers that need no grant.
-        if bytes > PIECE_BYTES_MAX && bytes > shared.clients.budget.room.spare_bytes() / 2 {
+        if bytes > PIECE_BYTES_MAX && bytes > messaging.clients.budget.room.spare_bytes() / 2 {
             return Err(WireError::NoMemoryLeft);
         }
         names.extend(page.iter().map(|name| Arc::from(&name[..])));

@@ -5,7 +5,6 @@
 //! connection's writes to that group. A connection that has not written asks about all groups that the node answers
 //! for.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 use crate::client::Session;
 use crate::commands::context::CommandContext;
 use crate::per_group::{Durability, Progress, Question, ask_once, progress_of};
-use crate::state::{Shared, Signal, Unblocked};
+use crate::state::{Executor, LocalNode, Signal, Unblocked};
 
 /// The pause between two looks at the replicas' progress, which is not announced.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -67,7 +66,7 @@ pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
         context.reply.array(2);
         return (0..2).for_each(|_| context.reply.integer(0));
     }
-    match (wait_for(&request, context.shared, context.session).await, request.durability) {
+    match (wait_for(&request, &context.shared.executor(), context.session).await, request.durability) {
         (Ok(copies), Durability::Acknowledged) => context.reply.integer(copies.replicas),
         (Ok(copies), Durability::Synced) => {
             context.reply.array(2);
@@ -103,19 +102,19 @@ pub fn timeout_argument(word: &[u8]) -> Result<Duration, WireError> {
 }
 
 /// Returns the fewest copies that any of the groups has. It fails only if CLIENT UNBLOCK asks for an error.
-async fn wait_for(request: &Request, shared: &Arc<Shared>, session: &mut Session) -> Result<Copies, WireError> {
+async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Session) -> Result<Copies, WireError> {
     let Request { wanted, durability, timeout } = *request;
     let client = session.client.clone();
     let blocked = client.block();
     let deadline = if timeout.is_zero() { None } else { Instant::now().checked_add(timeout) };
     let new = |group| Watched { group, index: None, copies: Copies::default(), is_final: false };
-    let mut groups: Vec<Watched> = groups_of(session, shared).into_iter().map(new).collect();
+    let mut groups: Vec<Watched> = groups_of(session, executor.local).into_iter().map(new).collect();
     loop {
-        if shared.config.cluster_enabled {
-            join_all(groups.iter_mut().map(|watched| watched.look_here(durability, shared))).await;
+        if executor.local.config.cluster_enabled {
+            join_all(groups.iter_mut().map(|watched| watched.look_here(durability, executor.local))).await;
         } else {
             for watched in &mut groups {
-                watched.ask_leader(durability, shared, session).await;
+                watched.ask_leader(durability, executor, session).await;
             }
         }
         let copies = groups.iter().map(|watched| watched.copies).reduce(Copies::least).unwrap_or_default();
@@ -134,14 +133,14 @@ async fn wait_for(request: &Request, shared: &Arc<Shared>, session: &mut Session
     }
 }
 
-fn groups_of(session: &Session, shared: &Shared) -> Vec<GroupId> {
-    let topology = shared.replication.replicas.topology();
+fn groups_of(session: &Session, local: &LocalNode) -> Vec<GroupId> {
+    let topology = local.replication.replicas.topology();
     // The keys of a group that was dissolved have moved to other groups.
     let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
     let written: Vec<GroupId> = written.collect();
-    match shared.config.cluster_enabled {
+    match local.config.cluster_enabled {
         true if session.written.is_empty() => {
-            shared.replication.replicas.led_groups().iter().map(|group| group.id()).collect()
+            local.replication.replicas.led_groups().iter().map(|group| group.id()).collect()
         }
         false if written.is_empty() => topology.groups_in_use().collect(),
         true | false => written,
@@ -155,8 +154,8 @@ impl Copies {
 }
 
 impl Watched {
-    async fn look_here(&mut self, durability: Durability, shared: &Shared) {
-        let Some(group) = shared.replication.replicas.group(self.group).filter(|_| !self.is_final) else {
+    async fn look_here(&mut self, durability: Durability, local: &LocalNode) {
+        let Some(group) = local.replication.replicas.group(self.group).filter(|_| !self.is_final) else {
             self.is_final = true;
             return;
         };
@@ -172,9 +171,9 @@ impl Watched {
     }
 
     /// While the group has no leader, the last answer stands. The next leader is asked about the same index.
-    async fn ask_leader(&mut self, durability: Durability, shared: &Arc<Shared>, session: &mut Session) {
+    async fn ask_leader(&mut self, durability: Durability, executor: &Executor<'_>, session: &mut Session) {
         let question = Question::Progress(self.index, durability);
-        if let Some(progress) = ask_once(shared, session, self.group, question, LOOK_WAIT_MAX).await {
+        if let Some(progress) = ask_once(executor, session, self.group, question, LOOK_WAIT_MAX).await {
             self.note(progress);
         }
     }

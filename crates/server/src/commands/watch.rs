@@ -11,11 +11,11 @@ use crate::client::{RemoteWatch, Session};
 use crate::commands::context::CommandContext;
 use crate::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
 use crate::per_group::read_leading;
-use crate::state::Shared;
+use crate::state::{Executor, Forwarder};
 
 /// § WATCH is a barrier, so the connection's earlier writes are applied and do not break it.
 pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    match register(args, context.shared, context.session).await {
+    match register(args, &context.shared.executor(), context.session).await {
         Ok(()) => context.reply.ok(),
         Err(error) => {
             if error == WireError::NoMemoryLeft || error == WireError::from(TransactionError::TooManyWatched) {
@@ -41,12 +41,19 @@ pub async fn watch_here(group: &Group, keys: &[Bytes], session: &mut Session) ->
 }
 
 /// False if the node does not lead any more, or does not answer.
-async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> Result<bool, WireError> {
-    let Some(exchange) = Exchange::begin(node, Purpose::Read, shared, session).await else { return Ok(false) };
+async fn watch_at(
+    node: NodeId,
+    keys: &[Bytes],
+    forwarder: &Forwarder<'_>,
+    session: &mut Session,
+) -> Result<bool, WireError> {
+    let Some(exchange) = Exchange::begin(node, Purpose::Read, forwarder, session).await else { return Ok(false) };
     let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
     let (words, subject) = (CallWriter::of([words.args()].into_iter()), Subject::KeySlot(KeySlot::of_key(&keys[0])));
-    let Some(exchange) = exchange.offer(Call::Watch, words, subject, shared, session).await else { return Ok(false) };
-    let (refusal, Response::Replied { .. }) = exchange.complete([subject].into_iter(), shared, session).await else {
+    let Some(exchange) = exchange.offer(Call::Watch, words, subject, forwarder, session).await else {
+        return Ok(false);
+    };
+    let (refusal, Response::Replied { .. }) = exchange.complete([subject].into_iter(), forwarder, session).await else {
         return Ok(false);
     };
     if !refusal.is_empty() {
@@ -57,25 +64,25 @@ async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut S
     Ok(true)
 }
 
-async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Result<(), WireError> {
+async fn register(args: &Args<'_>, executor: &Executor<'_>, session: &mut Session) -> Result<(), WireError> {
     let row = table::resolve(args)?;
-    let key_slot = target_of(row, args, shared)?.key_slot;
+    let key_slot = target_of(row, args, executor.local)?.key_slot;
     let watched = session.watched.get_or_insert_default();
-    let _grant = shared.clients.budget.admit_registration(watched.registration(&args.behind(1))).await?;
+    let _grant = executor.limits.budget.admit_registration(watched.registration(&args.behind(1))).await?;
     let keys = watched.new_keys(args.iter().skip(1), session.database)?;
     if keys.is_empty() {
         return Ok(());
     }
-    let (mut retry, detour) = (Retry::new(shared), Detour::of_client(&session.client, shared));
+    let (mut retry, detour) = (Retry::new(executor.local), Detour::of_client(&session.client, executor.local));
     loop {
-        let is_watched = match retry.next_leader(key_slot, detour, args.span()).await? {
+        let is_watched = match retry.next_leader(key_slot, detour, args.span(), &executor.forwarder).await? {
             Leader::Local(group) => watch_here(&group, &keys, session).await,
-            Leader::Remote(node) => watch_at(node, &keys, shared, session).await?,
+            Leader::Remote(node) => watch_at(node, &keys, &executor.forwarder, session).await?,
         };
         if is_watched {
             session.client.watched_keys.add(&keys, session.database);
             return Ok(());
         }
-        session.check_again(row, args, shared)?;
+        session.check_again(row, args, &executor.access)?;
     }
 }

@@ -17,7 +17,7 @@ use crate::evaluate::planned;
 use crate::evaluate::proposal::answer_with;
 use crate::evaluate::request::{Answer, Request, Routable, Series};
 use crate::leader::{Attempt, Exchange, Purpose, Received, Response, Subject};
-use crate::state::Shared;
+use crate::state::Forwarder;
 
 /// A series whose call is under way.
 pub struct Forwarded {
@@ -33,11 +33,11 @@ impl Forwarded {
         node: NodeId,
         group: GroupId,
         series: &Arc<Series>,
-        shared: &Shared,
+        forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
         let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
-        let mut exchange = Exchange::begin(node, purpose, shared, session).await.ok_or(Attempt::NotDone)?;
+        let mut exchange = Exchange::begin(node, purpose, forwarder, session).await.ok_or(Attempt::NotDone)?;
         // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
         if series.requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
             && !planted::is(Bug::WatchOutlivesRemoteSession)
@@ -46,7 +46,7 @@ impl Forwarded {
             return Err(Attempt::Done(vec![answer_with(session, Reply::null_array)]));
         }
         // Only a pipeline's first request can be very large: any other has arrived within one read.
-        if !exchange.announce(series.bytes(), Subject::Group(group), shared).await.ok_or(Attempt::NotDone)? {
+        if !exchange.announce(series.bytes(), Subject::Group(group), forwarder).await.ok_or(Attempt::NotDone)? {
             exchange.keep(session);
             return Err(Attempt::Done(vec![answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))]));
         }
@@ -57,10 +57,10 @@ impl Forwarded {
     }
 
     /// Waits for the response, unless that is done.
-    pub async fn receive(&mut self, series: &Series, shared: &Shared) {
+    pub async fn receive(&mut self, series: &Series, forwarder: &Forwarder<'_>) {
         if self.received.is_none() {
             self.received =
-                Some(self.exchange.receive([Subject::KeySlot(series.requests[0].1)].into_iter(), shared).await);
+                Some(self.exchange.receive([Subject::KeySlot(series.requests[0].1)].into_iter(), forwarder).await);
         }
     }
 
@@ -68,10 +68,10 @@ impl Forwarded {
     pub async fn complete(
         mut self,
         series: &Arc<Series>,
-        shared: &Shared,
+        forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Attempt<Vec<Answer>> {
-        self.receive(series, shared).await;
+        self.receive(series, forwarder).await;
         let Self { exchange, group, received } = self;
         let ticket = exchange.ticket();
         match exchange.end(received.flatten(), session) {
@@ -79,7 +79,7 @@ impl Forwarded {
             (data, Response::Evaluated { .. }) => {
                 let (sent, bytes) = (series.clone(), data.len());
                 let answers = offload_if_long(bytes, move || decode_answers(&data, sent.all())).await.flatten();
-                shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
+                forwarder.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
                 if answers.iter().flatten().any(|answer| answer.has_published) && !session.publishers.contains(&group) {
                     session.publishers.push(group);
                 }

@@ -16,7 +16,7 @@ use crate::commands::count_elsewhere;
 use crate::evaluate::request::{Answer, Caller, Message};
 use crate::evaluate::run::{Interruption, Running};
 use crate::pubsub;
-use crate::state::{MessageId, Shared};
+use crate::state::{MessageId, Messaging};
 
 /// Applying an entry must not take long, so a request with more messages leaves them to its connection.
 const MESSAGES_AT_APPLY_MAX: usize = 1024;
@@ -33,7 +33,8 @@ impl Running<'_, '_> {
         if !partial.is_empty() {
             // § Only a thread of its own can wait for a peer. The answer needs nothing of this group's proposer.
             self.begin_long_work()?;
-            let asking = count_elsewhere(shared, Audience::Receivers, kind, channel);
+            let messaging = shared.messaging();
+            let asking = count_elsewhere(&messaging, Audience::Receivers, kind, channel);
             remote_count = tokio::runtime::Handle::current().block_on(asking);
         }
         reply.integer(shared.pubsub.own_count(Audience::Receivers, kind, channel).saturating_add(remote_count) as i64);
@@ -69,7 +70,7 @@ impl Answer {
         let shared = Arc::downgrade(&caller.shared);
         evaluation.at_apply(move || {
             if let Some(shared) = shared.upgrade() {
-                messages.iter().for_each(|message| message.publish(&shared));
+                messages.iter().for_each(|message| message.publish(&shared.messaging()));
             }
         });
         evaluation.keep();
@@ -78,9 +79,9 @@ impl Answer {
 
 impl Message {
     /// The publisher has its reply already, so a message that cannot be delivered is dropped.
-    pub fn publish(&self, shared: &Shared) {
-        if pubsub::publish_as(self.id, shared, self.kind, &self.channel, &self.body).is_err() {
-            shared.pubsub.metrics.messages_dropped.increment(1);
+    pub fn publish(&self, messaging: &Messaging<'_>) {
+        if pubsub::publish_as(self.id, messaging, self.kind, &self.channel, &self.body).is_err() {
+            messaging.subscriptions.metrics.messages_dropped.increment(1);
         }
     }
 }

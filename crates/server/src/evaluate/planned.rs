@@ -178,9 +178,9 @@ fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &
         if let Some(cueing) = caller.cueing {
             cueing.cues(row, &args, caller.database).for_each(|cue| chunk.push_cue(cue));
         }
-        target_of(row, &args, shared).is_ok_and(|target| {
-            ((target.key_slot == *key_slot && !target.is_joint) || shared.has_single_group() || Spread::is_on())
-                && refusal_at(group, target, &args, shared).is_none()
+        target_of(row, &args, &shared.local).is_ok_and(|target| {
+            ((target.key_slot == *key_slot && !target.is_joint) || shared.local.has_single_group() || Spread::is_on())
+                && refusal_at(group, target, &args, &shared.local).is_none()
                 && chunk.push_write(target, &args, stamp).is_ok()
         })
     })

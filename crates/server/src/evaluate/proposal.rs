@@ -136,8 +136,8 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
         permissions: session.permissions.clone(),
         protocol: session.protocol,
         database: session.database,
-        marking: session.marking(shared),
-        cueing: session.cueing(shared),
+        marking: session.marking(&shared.local),
+        cueing: session.cueing(&shared.local),
         call: session.ticket.map(|ticket| ticket.id),
         may_plan: false,
     }

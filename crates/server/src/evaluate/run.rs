@@ -232,8 +232,8 @@ impl Running<'_, '_> {
     fn plain(&mut self, Queued { row, args }: &Queued, reply: &mut Reply) -> Result<(), Interruption> {
         let (args, shared) = (args.args(), &self.caller.shared);
         let Place { group, evaluation, .. } = self.place.as_ref().expect("a plain command is routed by its key");
-        let checked = target_of(row, &args, shared)
-            .and_then(|target| refusal_at(group, target, &args, shared).map_or(Ok(target), Err));
+        let checked = target_of(row, &args, &shared.local)
+            .and_then(|target| refusal_at(group, target, &args, &shared.local).map_or(Ok(target), Err));
         match checked {
             Ok(target) => self.keyed(target, &args, reply)?,
             // The cluster has got a second group. The connection splits the command, or refuses it.
@@ -277,7 +277,7 @@ impl Running<'_, '_> {
             Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
             Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => false,
         };
-        let target = match target_of(row, &args, shared) {
+        let target = match target_of(row, &args, &shared.local) {
             Ok(target) => target,
             Err(error) if error.is_cross_slot() => return Err(Interruption::Refused(error)),
             Err(_) if is_script => return Ok(Step::Script),
@@ -288,7 +288,7 @@ impl Running<'_, '_> {
             self.check_slot(target).map_err(Interruption::Refused)?;
         }
         let group = self.place.as_ref().ok_or(Interruption::NeedsKeys(target.key_slot))?.group;
-        match refusal_at(group, target, &args, shared) {
+        match refusal_at(group, target, &args, &shared.local) {
             Some(error) => Err(abort(error)),
             None => Ok(if is_script { Step::Script } else { Step::Keyed(target) }),
         }
@@ -298,15 +298,15 @@ impl Running<'_, '_> {
     pub fn check_slot(&self, target: Target) -> Result<(), WireError> {
         let is_own = !target.is_joint && self.place.as_ref().is_none_or(|place| place.key_slot == target.key_slot);
         let shared = &self.caller.shared;
-        if is_own || shared.has_single_group() { Ok(()) } else { Err(shared.advise(WireError::CrossSlot)) }
+        if is_own || shared.local.has_single_group() { Ok(()) } else { Err(shared.local.advise(WireError::CrossSlot)) }
     }
 
     fn holds(&mut self, watched: &Watched) -> Result<bool, Interruption> {
         let Place { group, key_slot, evaluation, .. } =
             self.place.as_mut().expect("a watched key routes the transaction");
         let is_own = !watched.has_several_slots && watched.key_slot == Some(*key_slot);
-        if !is_own && !self.caller.shared.has_single_group() {
-            return Err(Interruption::Refused(self.caller.shared.advise(WireError::CrossSlot)));
+        if !is_own && !self.caller.shared.local.has_single_group() {
+            return Err(Interruption::Refused(self.caller.shared.local.advise(WireError::CrossSlot)));
         }
         for watch in &watched.watches {
             if !watch.holds(group, evaluation)? {

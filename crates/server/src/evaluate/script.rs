@@ -155,10 +155,10 @@ impl Running<'_, '_> {
         let is_full = |group: &Group| group.leads() && group.lacks_memory(|| Some(args.span() as u64));
         let lacks_memory = || match &self.place {
             Some(place) => is_full(place.group),
-            None => self.caller.shared.lacks_memory(args.span() as u64),
+            None => self.caller.shared.local.lacks_memory(args.span() as u64),
         };
         let shared = &self.caller.shared;
-        if flags.no_cluster && shared.config.cluster_enabled && !shared.has_single_group() {
+        if flags.no_cluster && shared.config.cluster_enabled && !shared.local.has_single_group() {
             Some(EvalError::NoCluster.into())
         } else if may_write && row.has(Flag::Readonly) {
             Some(EvalError::NotReadOnly.into())
@@ -176,7 +176,7 @@ impl Running<'_, '_> {
 
 impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, args: &Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
-        let translated = self.running.caller.shared.command_names.translated(args);
+        let translated = self.running.caller.shared.local.command_names.translated(args);
         let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
         let (mark, row) = (reply.len(), table::resolve(args));
         self.running.caller.shared.monitors.feed(Source::Lua, self.running.database, args);
@@ -220,7 +220,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn permission(&mut self, args: &Args<'_>) -> Permission {
-        let translated = self.running.caller.shared.command_names.translated(args);
+        let translated = self.running.caller.shared.local.command_names.translated(args);
         let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
         let permissions = &self.running.caller.permissions;
         let is_allowed = match table::resolve(args) {
@@ -297,17 +297,18 @@ impl ScriptHost<'_, '_, '_> {
 
     fn target_of(&self, row: &'static Row, args: &Args<'_>) -> Result<Target, NotRun> {
         let shared = &self.running.caller.shared;
-        let target = target_of(row, args, shared).and_then(|target| self.running.check_slot(target).map(|()| target));
+        let target =
+            target_of(row, args, &shared.local).and_then(|target| self.running.check_slot(target).map(|()| target));
         let target = target.map_err(|error| match error {
             // § With `--spread`, a script that reaches a foreign key is discarded whole, even through `pcall`.
             _ if error.is_cross_slot() && Spread::is_on() => NotRun::from(Interruption::Refused(
                 KeyMix::of(self.first_key.into_iter().chain(kvorum_command::keys_of(row, args))).error(),
             )),
             WireError::WithSpread(_) => Interruption::Refused(error).into(),
-            _ if error.is_cross_slot() => shared.advise(EvalError::CrossSlot.into()).into(),
+            _ if error.is_cross_slot() => shared.local.advise(EvalError::CrossSlot.into()).into(),
             _ => error.into(),
         })?;
-        match self.running.place.as_ref().and_then(|place| refusal_at(place.group, target, args, shared)) {
+        match self.running.place.as_ref().and_then(|place| refusal_at(place.group, target, args, &shared.local)) {
             Some(WireError::OutOfMemory) if self.ignores_oom => Ok(target),
             Some(error) => Err(error.into()),
             None => Ok(target),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_command::{Denial, Row, table};
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Client, Shared};
+use crate::state::{Access, Client};
 use crate::stats::{DenialContext, Stats, Verdict};
 
 /// A script chooses the texts of its errors. Only the first word counts, and only so many different ones.
@@ -67,9 +67,9 @@ impl Tally {
         self.commands.iter().filter(|(_, verdict, _)| *verdict == Verdict::Done).filter_map(|(named, _, _)| named.0)
     }
 
-    pub fn note_denials(&self, shared: &Shared, client: &Client) {
+    pub fn note_denials(&self, access: &Access<'_>, client: &Client) {
         for (denial, count) in &self.denials {
-            shared.note_denial(denial, *count, DenialContext::Script, client);
+            access.note_denial(denial, *count, DenialContext::Script, client);
         }
     }
 

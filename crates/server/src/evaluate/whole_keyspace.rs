@@ -26,11 +26,11 @@ impl Running<'_, '_> {
         if self.place.as_ref().is_none_or(|place| place.key_slot == KeySlot::HOME) && lists_only_home_keys(row, args) {
             return Ok(());
         }
-        if !self.caller.shared.has_single_group() {
-            return Err(self.caller.shared.advise(TransactionError::NeedsSingleGroup(row.name).into()));
+        if !self.caller.shared.local.has_single_group() {
+            return Err(self.caller.shared.local.advise(TransactionError::NeedsSingleGroup(row.name).into()));
         }
         let written = self.place.as_ref().filter(|_| row.has(Flag::Write));
-        written.and_then(|place| refusal_of_flush(place.group, &self.caller.shared)).map_or(Ok(()), Err)
+        written.and_then(|place| refusal_of_flush(place.group, &self.caller.shared.local)).map_or(Ok(()), Err)
     }
 
     pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {

@@ -6,11 +6,11 @@ use kvorum_protocol::Args;
 use kvorum_protocol::slot::{KeySlot, Spread};
 
 use crate::client::KeyMix;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
 #[inline]
-pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Target, WireError> {
+pub fn target_of(row: &'static Row, args: &Args<'_>, local: &LocalNode) -> Result<Target, WireError> {
     let refusal = match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
         (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
         // Every row that reads or writes names a key; `resolve` has counted the words.
@@ -20,8 +20,8 @@ pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<
     };
     if refusal == WireError::CrossSlot && Spread::is_on() {
         return Err(two_keys_apart(row, args).error());
-    } else if !shared.has_single_group() {
-        return Err(shared.advise(refusal));
+    } else if !local.has_single_group() {
+        return Err(local.advise(refusal));
     }
     let key_slots = kvorum_command::key_slots_of(row, args)?;
     // A redirect names the slot of the first key, which is the one that the client routed by.
@@ -50,18 +50,18 @@ pub fn argument_bytes(args: &Args<'_>) -> usize {
 /// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
 /// refused write certainly does not happen.
 #[inline]
-pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
-    if target.is_joint && !shared.has_single_group() {
-        Some(shared.advise(WireError::CrossSlot))
+pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
+    if target.is_joint && !local.has_single_group() {
+        Some(local.advise(WireError::CrossSlot))
     } else if group.is_following() {
         if is_write(target.row) {
             Some(WireError::Following)
         } else {
             group.lacks_snapshot().then_some(WireError::Loading)
         }
-    } else if finds_no_space(target.row, args, group, shared) {
+    } else if finds_no_space(target.row, args, group, local) {
         Some(WireError::DiskFull)
-    } else if is_write(target.row) && lacks_replicas(group, shared) {
+    } else if is_write(target.row) && lacks_replicas(group, local) {
         Some(WireError::TooFewReplicas)
     } else if is_write(target.row) && group.lacks_memory(|| kvorum_command::needed_bytes(target.row, args)) {
         Some(WireError::OutOfMemory)
@@ -71,24 +71,24 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Share
 }
 
 /// [`refusal_at`] for FLUSHALL and FLUSHDB.
-pub fn refusal_of_flush(group: &Group, shared: &Shared) -> Option<WireError> {
+pub fn refusal_of_flush(group: &Group, local: &LocalNode) -> Option<WireError> {
     if group.is_following() {
         Some(WireError::Following)
     } else if group.refuses_writes() {
         Some(WireError::DiskFull)
     } else {
-        lacks_replicas(group, shared).then_some(WireError::TooFewReplicas)
+        lacks_replicas(group, local).then_some(WireError::TooFewReplicas)
     }
 }
 
 /// Whether a write could be committed on fewer followers than `min-replicas-to-write`.
 #[inline]
-fn lacks_replicas(group: &Group, shared: &Shared) -> bool {
-    let wanted = shared.config.min_replicas_to_write as usize;
+fn lacks_replicas(group: &Group, local: &LocalNode) -> bool {
+    let wanted = local.config.min_replicas_to_write as usize;
     wanted > 0 && group.quorum_follower_count() < wanted
 }
 
 /// A write that could not be logged.
-fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
-    is_write(row) && (group.refuses_writes() || !shared.replication.replicas.space().fits(argument_bytes(args) as u64))
+fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, local: &LocalNode) -> bool {
+    is_write(row) && (group.refuses_writes() || !local.replication.replicas.space().fits(argument_bytes(args) as u64))
 }

@@ -12,7 +12,7 @@ use kvorum_topology::GroupId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// How often a parked request looks whether its group is at long work.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,16 +32,16 @@ impl Deadline {
     }
 
     /// When to give up.
-    pub fn until(&mut self, shared: &Shared) -> Instant {
-        *self.until.get_or_insert_with(|| Instant::now() + shared.config.park_time_max())
+    pub fn until(&mut self, local: &LocalNode) -> Instant {
+        *self.until.get_or_insert_with(|| Instant::now() + local.config.park_time_max())
     }
 
-    pub fn is_over(&mut self, shared: &Shared) -> bool {
-        self.until(shared) <= Instant::now()
+    pub fn is_over(&mut self, local: &LocalNode) -> bool {
+        self.until(local) <= Instant::now()
     }
 
-    pub fn check(&mut self, shared: &Shared) -> Result<(), WireError> {
-        if self.is_over(shared) { Err(WireError::ClusterDown) } else { Ok(()) }
+    pub fn check(&mut self, local: &LocalNode) -> Result<(), WireError> {
+        if self.is_over(local) { Err(WireError::ClusterDown) } else { Ok(()) }
     }
 
     pub fn has_begun(&self) -> bool {
@@ -67,14 +67,19 @@ impl Deadline {
     }
 
     /// Waits for a change of routes, on behalf of a request for `group`. False if the deadline passes first.
-    pub async fn await_change(&mut self, group: GroupId, changes: &mut watch::Receiver<u64>, shared: &Shared) -> bool {
+    pub async fn await_change(
+        &mut self,
+        group: GroupId,
+        changes: &mut watch::Receiver<u64>,
+        local: &LocalNode,
+    ) -> bool {
         loop {
-            let (until, began) = (self.until(shared), Instant::now());
+            let (until, began) = (self.until(local), Instant::now());
             let changed = tokio::time::timeout_at(until.min(began + LOOK_INTERVAL), changes.changed()).await;
-            if is_at_long_work(group, shared) {
+            if is_at_long_work(group, local) {
                 self.exclude(began);
             }
-            if changed.is_ok() || self.is_over(shared) {
+            if changed.is_ok() || self.is_over(local) {
                 return matches!(changed, Ok(Ok(())));
             }
         }
@@ -82,27 +87,27 @@ impl Deadline {
 }
 
 /// The route of a forwarded request. It is parked only behind long work on this node, which its origin cannot see.
-pub async fn route_after_long_work(key_slot: KeySlot, shared: &Shared) -> Route {
-    let group = || shared.replication.replicas.topology().group_of(key_slot.slot());
-    after_long_work(|| shared.replication.routes.route(key_slot), group, shared).await
+pub async fn route_after_long_work(key_slot: KeySlot, local: &LocalNode) -> Route {
+    let group = || local.replication.replicas.topology().group_of(key_slot.slot());
+    after_long_work(|| local.replication.routes.route(key_slot), group, local).await
 }
 
 /// The same for a question to a whole group.
-pub async fn route_group_after_long_work(group: GroupId, shared: &Shared) -> Route {
-    after_long_work(|| shared.replication.routes.route_group(group), || group, shared).await
+pub async fn route_group_after_long_work(group: GroupId, local: &LocalNode) -> Route {
+    after_long_work(|| local.replication.routes.route_group(group), || group, local).await
 }
 
-async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId, shared: &Shared) -> Route {
-    let mut changes = shared.replication.routes.changes();
+async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId, local: &LocalNode) -> Route {
+    let mut changes = local.replication.routes.changes();
     loop {
         let route = route();
-        if matches!(route, Route::Local(_)) || !is_at_long_work(group(), shared) {
+        if matches!(route, Route::Local(_)) || !is_at_long_work(group(), local) {
             return route;
         }
         let _ = tokio::time::timeout(LOOK_INTERVAL, changes.changed()).await;
     }
 }
 
-fn is_at_long_work(group: GroupId, shared: &Shared) -> bool {
-    shared.replication.replicas.group(group).is_some_and(|group| group.is_at_long_work())
+fn is_at_long_work(group: GroupId, local: &LocalNode) -> bool {
+    local.replication.replicas.group(group).is_some_and(|group| group.is_at_long_work())
 }

@@ -20,7 +20,7 @@ use crate::leader::inquiry::{inquire, is_exact};
 use crate::leader::line::{Line, Received};
 use crate::leader::messages::{ANNOUNCE_LEVEL, Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
 use crate::leader::route::Subject;
-use crate::state::{Client, IssuedTicket, Shared};
+use crate::state::{Client, Forwarder, IssuedTicket, LocalNode};
 
 /// A leader that has handed over responds within this time, which saves the inquiry.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(50);
@@ -54,39 +54,54 @@ pub enum Purpose {
 
 impl Exchange {
     /// `None` if `node` cannot be reached, or has turned out not to lead.
-    pub async fn begin(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
+    pub async fn begin(
+        node: NodeId,
+        purpose: Purpose,
+        forwarder: &Forwarder<'_>,
+        session: &mut Session,
+    ) -> Option<Self> {
         if let Purpose::Write(group) = purpose
-            && shared.departures.is_in_use()
+            && forwarder.departures.is_in_use()
         {
             // § The write must not feed a blocked client that has gone.
-            Box::pin(shared.departures.wait(group, node)).await;
+            Box::pin(forwarder.departures.wait(group, node)).await;
         }
-        Self::begin_at_once(node, purpose, shared, session).await
+        Self::begin_at_once(node, purpose, forwarder, session).await
     }
 
     /// Like [`Self::begin`], for a caller that has waited for the departures itself.
-    pub async fn begin_at_once(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
+    pub async fn begin_at_once(
+        node: NodeId,
+        purpose: Purpose,
+        forwarder: &Forwarder<'_>,
+        session: &mut Session,
+    ) -> Option<Self> {
         session.last_forwarded = None;
-        let mut exchange =
-            Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false, unannounced: None };
+        let mut exchange = Self {
+            line: Line::take(node, forwarder.local, session)?,
+            purpose,
+            issued: None,
+            is_lost: false,
+            unannounced: None,
+        };
         if let Purpose::Write(group) = purpose {
-            exchange.issued = shared.tickets.issue(group, node);
-            if exchange.issued.is_none() && shared.replication.replicas.topology().level() >= TICKET_LEVEL {
-                Box::pin(exchange.fetch_ticket(group, shared)).await?;
+            exchange.issued = forwarder.tickets.issue(group, node);
+            if exchange.issued.is_none() && forwarder.local.replication.replicas.topology().level() >= TICKET_LEVEL {
+                Box::pin(exchange.fetch_ticket(group, forwarder)).await?;
             }
         }
         Some(exchange)
     }
 
     /// Every response to a write brings a floor, so only the first write after a pause needs this round trip.
-    async fn fetch_ticket(&mut self, group: GroupId, shared: &Shared) -> Option<()> {
+    async fn fetch_ticket(&mut self, group: GroupId, forwarder: &Forwarder<'_>) -> Option<()> {
         let node = self.line.node;
-        let (_, Response::Floor(floor)) = self.ask(Call::Floor(group), Subject::Group(group), shared).await? else {
+        let (_, Response::Floor(floor)) = self.ask(Call::Floor(group), Subject::Group(group), forwarder).await? else {
             return None;
         };
         if let Some(floor) = floor {
-            shared.tickets.learn_floor(group, node, floor);
-            self.issued = Some(shared.tickets.issue(group, node)?);
+            forwarder.tickets.learn_floor(group, node, floor);
+            self.issued = Some(forwarder.tickets.issue(group, node)?);
         }
         Some(())
     }
@@ -94,7 +109,7 @@ impl Exchange {
     /// Whether the leader has memory for a call of `bytes`; `None` if it no longer leads. § A leader cannot leave a
     /// call in its socket, as it does a client's request, because heartbeats come the same way. So it allows each
     /// origin some bytes of calls, and is asked before any call beyond them is sent.
-    pub async fn announce(&mut self, bytes: usize, subject: Subject, shared: &Shared) -> Option<bool> {
+    pub async fn announce(&mut self, bytes: usize, subject: Subject, forwarder: &Forwarder<'_>) -> Option<bool> {
         if bytes < ChannelLoad::COUNTED_BYTES_MIN || !self.line.channel.carries(ANNOUNCE_LEVEL) {
             return Some(true);
         }
@@ -106,7 +121,7 @@ impl Exchange {
         }
         load.call_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let call = Call::Announce { bytes, is_write: matches!(self.purpose, Purpose::Write(_)) };
-        let (mut data, Response::Replied { .. }) = Box::pin(self.ask(call, subject, shared)).await? else {
+        let (mut data, Response::Replied { .. }) = Box::pin(self.ask(call, subject, forwarder)).await? else {
             return None;
         };
         let Ok(bytes_max) = data.try_get_u64_le() else { return Some(false) };
@@ -120,21 +135,21 @@ impl Exchange {
         call: Call,
         commands: CallWriter,
         subject: Subject,
-        shared: &Shared,
+        forwarder: &Forwarder<'_>,
         session: &Session,
     ) -> Option<Self> {
-        self.announce(commands.bytes(), subject, shared).await.filter(|has_room| *has_room)?;
+        self.announce(commands.bytes(), subject, forwarder).await.filter(|has_room| *has_room)?;
         self.send(call, commands, session)
     }
 
     /// Makes a call that prepares the actual one.
-    async fn ask(&mut self, call: Call, subject: Subject, shared: &Shared) -> Option<Received> {
+    async fn ask(&mut self, call: Call, subject: Subject, forwarder: &Forwarder<'_>) -> Option<Received> {
         let node = self.line.node;
         self.line.ask(call)?;
         tokio::select! {
             biased;
-            received = self.line.receive(shared) => Some(received?.0),
-            () = Subject::all_left([subject].into_iter(), node, shared) => None,
+            received = self.line.receive(forwarder) => Some(received?.0),
+            () = Subject::all_left([subject].into_iter(), node, forwarder.local) => None,
         }
     }
 
@@ -165,65 +180,65 @@ impl Exchange {
     }
 
     /// Whether the leader is lost, or another node is known to lead by now.
-    pub fn is_superseded(&self, subject: Subject, shared: &Shared) -> bool {
-        self.is_lost || subject.has_left(self.line.node, shared)
+    pub fn is_superseded(&self, subject: Subject, local: &LocalNode) -> bool {
+        self.is_lost || subject.has_left(self.line.node, local)
     }
 
     /// Waits for the next response, or recovers it. `None` if it will never come. Cancel-safe.
     pub async fn receive(
         &mut self,
         subjects: impl Iterator<Item = Subject> + Clone,
-        shared: &Shared,
+        forwarder: &Forwarder<'_>,
     ) -> Option<Received> {
         while !self.is_lost {
             let node = self.line.node;
             let arrival = tokio::select! {
                 biased;
                 arrival = self.line.arrival() => arrival.ok_or(None),
-                () = Subject::all_left(subjects.clone(), node, shared) => Box::pin(self.await_former_leader(shared)).await,
+                () = Subject::all_left(subjects.clone(), node, forwarder.local) => Box::pin(self.await_former_leader(forwarder)).await,
             };
             drop(self.unannounced.take());
             if let Err(found) = arrival {
                 self.is_lost = true;
                 let Some(found) = found else { break };
-                return self.recovered(found, shared);
+                return self.recovered(found, forwarder);
             }
-            match (self.line.receive(shared).await, &mut self.issued) {
+            match (self.line.receive(forwarder).await, &mut self.issued) {
                 (None, _) | (Some(((_, Response::Unknown), _)), Some(_)) => self.is_lost = true,
                 (Some(((_, Response::StillWaiting { index }), _)), Some(issued)) => issued.ticket.floor.index = index,
                 (Some((received, floor)), issued) => {
                     if let (Some(floor), Some(issued)) = (floor, issued) {
-                        shared.tickets.learn_floor(issued.ticket.group, node, floor);
+                        forwarder.tickets.learn_floor(issued.ticket.group, node, floor);
                     }
                     return Some(received);
                 }
             }
         }
         let ticket = self.ticket().filter(|_| !planted::is(Bug::ForwardedWriteSentAgain))?;
-        self.recovered(Box::pin(inquire(ticket, shared, &self.line.client)).await, shared)
+        self.recovered(Box::pin(inquire(ticket, forwarder, &self.line.client)).await, forwarder)
     }
 
     /// § A leader that is paused or cut off does not break its links. Once it has a successor, a read does not wait for
     /// it at all. A write waits while that node is responsive, since it may still be applying the write and bounds its
     /// own wait. The error holds the outcome if the successor has told it meanwhile.
-    async fn await_former_leader(&mut self, shared: &Shared) -> Result<(), Option<Finding>> {
+    async fn await_former_leader(&mut self, forwarder: &Forwarder<'_>) -> Result<(), Option<Finding>> {
         let (node, ticket, client) = (self.line.node, self.ticket(), self.line.client.clone());
         let is_write = matches!(self.purpose, Purpose::Write(_));
-        let silence = async { while is_write && shared.replication.peers.is_responsive(node).await {} };
+        let silence = async { while is_write && forwarder.local.replication.peers.is_responsive(node).await {} };
         tokio::select! {
             biased;
             arrival = self.line.arrival() => arrival.ok_or(None),
-            Some(found) = ask_successor(ticket, node, shared, &client) => Err(Some(found)),
+            Some(found) = ask_successor(ticket, node, forwarder, &client) => Err(Some(found)),
             () = silence => Err(None),
         }
     }
 
     #[cold]
-    fn recovered(&self, found: Finding, shared: &Shared) -> Option<Received> {
-        shared.stats.node.recovered_outcomes.increment(u64::from(is_exact(&found)));
+    fn recovered(&self, found: Finding, forwarder: &Forwarder<'_>) -> Option<Received> {
+        forwarder.stats.node.recovered_outcomes.increment(u64::from(is_exact(&found)));
         // § No leader tracks the keys of recovered reads.
         if self.line.client.switches.tracking.load(Ordering::Relaxed) {
-            shared.tracker.invalidate_for(&self.line.client, None);
+            forwarder.tracker.invalidate_for(&self.line.client, None);
         }
         match found {
             Finding::Logged(outcome) => Some((Bytes::new(), Response::Recovered(Box::new(outcome)))),
@@ -237,10 +252,10 @@ impl Exchange {
     pub async fn complete(
         mut self,
         subjects: impl Iterator<Item = Subject> + Clone,
-        shared: &Shared,
+        forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Received {
-        let received = self.receive(subjects, shared).await;
+        let received = self.receive(subjects, forwarder).await;
         self.end(received, session)
     }
 
@@ -285,13 +300,13 @@ impl Drop for Unannounced {
 async fn ask_successor(
     ticket: Option<CallTicket>,
     former: NodeId,
-    shared: &Shared,
+    forwarder: &Forwarder<'_>,
     client: &Arc<Client>,
 ) -> Option<Finding> {
     let ticket = ticket?;
-    Subject::all_left([Subject::Group(ticket.group)].into_iter(), former, shared).await;
+    Subject::all_left([Subject::Group(ticket.group)].into_iter(), former, forwarder.local).await;
     tokio::time::sleep(HAND_OVER_WAIT).await;
-    Some(inquire(ticket, shared, client).await).filter(is_exact)
+    Some(inquire(ticket, forwarder, client).await).filter(is_exact)
 }
 
 fn head(call: Call, session: &Session) -> CallHead {

@@ -17,25 +17,29 @@ use crate::leader::line::Line;
 use crate::leader::messages::Call;
 use crate::leader::retry::Retry;
 use crate::leader::route::Subject;
-use crate::state::{Client, Shared};
+use crate::state::{Client, Forwarder, LocalNode};
 
 /// How long the other replicas get to apply as far as their leader, and to answer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(1);
 const REPLICA_POLL: Duration = Duration::from_millis(20);
 
 /// Gives up when the group has been without a leader for `OUTCOME_WAIT_MAX`.
-pub async fn inquire(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Finding {
-    let found = ask_leaders(ticket, shared, client).await;
+pub async fn inquire(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Finding {
+    let found = ask_leaders(ticket, forwarder, client).await;
     if is_exact(&found) {
         return found;
     }
-    tokio::time::timeout(REPLICAS_WAIT_MAX, ask_replicas(ticket, shared, client)).await.ok().flatten().unwrap_or(found)
+    tokio::time::timeout(REPLICAS_WAIT_MAX, ask_replicas(ticket, forwarder, client))
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or(found)
 }
 
 /// The answer of this node's replica.
-pub async fn inquire_here(ticket: CallTicket, shared: &Shared) -> Finding {
-    route_group_after_long_work(ticket.group, shared).await;
-    match shared.replication.replicas.group(ticket.group) {
+pub async fn inquire_here(ticket: CallTicket, local: &LocalNode) -> Finding {
+    route_group_after_long_work(ticket.group, local).await;
+    match local.replication.replicas.group(ticket.group) {
         Some(group) => group.inquire(&ticket).await,
         None => Finding::Undecided,
     }
@@ -50,20 +54,20 @@ pub fn is_exact(found: &Finding) -> bool {
     }
 }
 
-async fn ask_leaders(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Finding {
-    let (mut retry, group) = (Retry::new(shared), ticket.group);
-    retry.deadline = Deadline::after(OUTCOME_WAIT_MAX.max(shared.config.park_time_max()));
+async fn ask_leaders(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Finding {
+    let (mut retry, group) = (Retry::new(forwarder.local), ticket.group);
+    retry.deadline = Deadline::after(OUTCOME_WAIT_MAX.max(forwarder.local.config.park_time_max()));
     loop {
         retry.begin_attempt();
-        let found = match shared.replication.routes.leader_of_group(group) {
+        let found = match forwarder.local.replication.routes.leader_of_group(group) {
             Some(leader) => tokio::select! {
                 biased;
-                found = ask(leader, ticket, shared, client) => found,
-                () = Subject::all_left([Subject::Group(group)].into_iter(), leader, shared) => Finding::Undecided,
+                found = ask(leader, ticket, forwarder, client) => found,
+                () = Subject::all_left([Subject::Group(group)].into_iter(), leader, forwarder.local) => Finding::Undecided,
             },
             // The group was dissolved, or has lost its data.
-            None if matches!(shared.replication.routes.route_group(group), Route::Down) => Finding::Unknown,
-            None => inquire_here(ticket, shared).await,
+            None if matches!(forwarder.local.replication.routes.route_group(group), Route::Down) => Finding::Unknown,
+            None => inquire_here(ticket, forwarder.local).await,
         };
         if found != Finding::Undecided || retry.pause().await.is_err() {
             return found;
@@ -72,13 +76,13 @@ async fn ask_leaders(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) 
 }
 
 /// The first exact finding.
-async fn ask_replicas(ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Option<Finding> {
-    let topology = shared.replication.replicas.topology();
+async fn ask_replicas(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Option<Finding> {
+    let topology = forwarder.local.replication.replicas.topology();
     let (info, mut asking) = (topology.group(ticket.group)?, FuturesUnordered::new());
     for &node in info.replicas.values().chain(info.departing.values()) {
         asking.push(async move {
             loop {
-                match ask(node, ticket, shared, client).await {
+                match ask(node, ticket, forwarder, client).await {
                     Finding::Undecided => tokio::time::sleep(REPLICA_POLL).await,
                     found => return found,
                 }
@@ -94,14 +98,14 @@ async fn ask_replicas(ticket: CallTicket, shared: &Shared, client: &Arc<Client>)
 }
 
 /// A node that cannot be reached counts as undecided.
-async fn ask(node: NodeId, ticket: CallTicket, shared: &Shared, client: &Arc<Client>) -> Finding {
-    if node == shared.replication.replicas.node() {
-        return inquire_here(ticket, shared).await;
+async fn ask(node: NodeId, ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Finding {
+    if node == forwarder.local.replication.replicas.node() {
+        return inquire_here(ticket, forwarder.local).await;
     }
     let asking = async {
-        let mut line = Line::open(node, shared, client)?;
+        let mut line = Line::open(node, forwarder.local, client)?;
         line.ask(Call::Inquire(Box::new(ticket)))?;
-        let ((data, _), _) = line.receive(shared).await?;
+        let ((data, _), _) = line.receive(forwarder).await?;
         postcard::from_bytes(&data).ok()
     };
     asking.await.unwrap_or(Finding::Undecided)

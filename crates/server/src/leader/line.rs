@@ -10,7 +10,7 @@ use kvorum_topology::NodeId;
 use crate::client::Session;
 use crate::leader::incoming::Incoming;
 use crate::leader::messages::{Call, Opening, Response, seal, unseal, unseal_extended};
-use crate::state::{Client, FeedMark, Shared};
+use crate::state::{Client, FeedMark, Forwarder, LocalNode};
 
 /// Dropping it ends the remote session, so a late response can never be taken for the response to a later call.
 #[derive(Debug)]
@@ -30,21 +30,21 @@ pub type Received = (Bytes, Response);
 impl Line {
     /// Takes one of the session's channels to `node`, or opens one. § It takes the oldest, so that WATCH and EXEC reach
     /// the same remote session.
-    pub fn take(node: NodeId, shared: &Shared, session: &mut Session) -> Option<Self> {
-        let peers = &shared.replication.peers;
+    pub fn take(node: NodeId, local: &LocalNode, session: &mut Session) -> Option<Self> {
+        let peers = &local.replication.peers;
         session.channels.retain(|(other, channel)| {
             !(channel.is_closed() || *other == node && peers.has_better_link(node, channel))
         });
         let known = session.channels.iter().enumerate().filter(|(_, (other, _))| *other == node);
         match known.min_by_key(|(_, (_, channel))| channel.number()).map(|(at, _)| at) {
             Some(at) => Some(Self::new(node, session.channels.swap_remove(at).1, &session.client)),
-            None => Self::open(node, shared, &session.client),
+            None => Self::open(node, local, &session.client),
         }
     }
 
     /// `None` if there is no connection to `node`.
-    pub fn open(node: NodeId, shared: &Shared, client: &Arc<Client>) -> Option<Self> {
-        let channel = shared.replication.peers.open_channel(node)?;
+    pub fn open(node: NodeId, local: &LocalNode, client: &Arc<Client>) -> Option<Self> {
+        let channel = local.replication.peers.open_channel(node)?;
         channel.sender().send(seal(BytesMut::new(), &Opening { id: client.id, address: client.addr }));
         Some(Self::new(node, channel, client))
     }
@@ -68,13 +68,13 @@ impl Line {
     }
 
     /// The next response, and the floor that came with it. `None` if the channel ends first. Cancel-safe.
-    pub async fn receive(&mut self, shared: &Shared) -> Option<(Received, Option<Floor>)> {
+    pub async fn receive(&mut self, forwarder: &Forwarder<'_>) -> Option<(Received, Option<Floor>)> {
         self.arrival().await?;
         if let (_, (Response::Long { bytes }, _), _) = *self.arrived.as_ref()? {
             Box::pin(self.gather(bytes as usize)).await?;
         }
         let (_, (_, mark), _) = self.arrived.as_ref()?;
-        shared.catch_up(self.node, *mark, &self.client).await;
+        forwarder.relay.catch_up(self.node, *mark, &self.client, forwarder.tracker).await;
         self.arrived.take().map(|(data, (response, _), floor)| ((data, response), floor))
     }
 

@@ -49,4 +49,4 @@ pub use messages::{
 };
 pub use outgoing::Outgoing;
 pub use retry::{Backoff, Retry};
-pub use route::{Detour, Leader, Subject, find_leader, leader_now, moved};
+pub use route::{Detour, Leader, Subject, find_leader, leader_now};

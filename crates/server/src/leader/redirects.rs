@@ -7,22 +7,22 @@ use kvorum_protocol::slot::KeySlot;
 
 use crate::client::Session;
 use crate::leader::route::Detour;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 impl Session {
     /// Whether this node's followers answer the connection's reads.
     #[inline]
-    pub fn reads_at_followers(&self, shared: &Shared) -> bool {
-        self.client.switches.readonly.load(Ordering::Relaxed) || self.is_offered_followers(shared)
+    pub fn reads_at_followers(&self, local: &LocalNode) -> bool {
+        self.client.switches.readonly.load(Ordering::Relaxed) || self.is_offered_followers(local)
     }
 
     /// A listed follower forwards the reads that it cannot answer: after MOVED, ioredis would choose a follower again.
-    pub fn detour(&self, row: &Row, key_slot: KeySlot, shared: &Shared) -> Detour {
-        let is_for_follower = self.is_offered_followers(shared)
+    pub fn detour(&self, row: &Row, key_slot: KeySlot, local: &LocalNode) -> Detour {
+        let is_for_follower = self.is_offered_followers(local)
             && row.has(Flag::Readonly)
             && self.tracking.is_none()
-            && shared.replication.routes.follower_of(key_slot).is_some();
-        if is_for_follower { Detour::Forward } else { Detour::of_client(&self.client, shared) }
+            && local.replication.routes.follower_of(key_slot).is_some();
+        if is_for_follower { Detour::Forward } else { Detour::of_client(&self.client, local) }
     }
 
     /// Notes that a request is answered with MOVED or CLUSTERDOWN. That counts until its pipeline is over.
@@ -40,7 +40,7 @@ impl Session {
     /// § False after a redirect. A client with an old slot map sends the write again later, and a read that was
     /// pipelined behind the write must not overtake it.
     #[inline]
-    fn is_offered_followers(&self, shared: &Shared) -> bool {
-        shared.config.cluster_list_replicas && !self.was_redirected.load(Ordering::Relaxed)
+    fn is_offered_followers(&self, local: &LocalNode) -> bool {
+        local.config.cluster_list_replicas && !self.was_redirected.load(Ordering::Relaxed)
     }
 }

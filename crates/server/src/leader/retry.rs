@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::leader::deadline::Deadline;
 use crate::leader::route::{Detour, Leader, Subject, find_leader};
-use crate::state::Shared;
+use crate::state::{Forwarder, LocalNode};
 
 pub struct Retry<'a> {
-    shared: &'a Shared,
+    local: &'a LocalNode,
     pub deadline: Deadline,
     backoff: Backoff,
     changes: watch::Receiver<u64>,
@@ -27,18 +27,24 @@ pub struct Retry<'a> {
 pub struct Backoff(Duration);
 
 impl<'a> Retry<'a> {
-    pub fn new(shared: &'a Shared) -> Self {
-        let changes = shared.replication.routes.changes();
-        Self { shared, deadline: Deadline::default(), backoff: Backoff::MIN, changes, attempt_began: None }
+    pub fn new(local: &'a LocalNode) -> Self {
+        let changes = local.replication.routes.changes();
+        Self { local, deadline: Deadline::default(), backoff: Backoff::MIN, changes, attempt_began: None }
     }
 
     /// The leader for the next attempt of a request of `bytes`. The error is MOVED or CLUSTERDOWN.
-    pub async fn next_leader(&mut self, key_slot: KeySlot, detour: Detour, bytes: usize) -> Result<Leader, WireError> {
+    pub async fn next_leader(
+        &mut self,
+        key_slot: KeySlot,
+        detour: Detour,
+        bytes: usize,
+        forwarder: &Forwarder<'_>,
+    ) -> Result<Leader, WireError> {
         if self.attempt_began.is_some() {
             self.pause().await?;
         }
-        let leader = find_leader(Subject::KeySlot(key_slot), detour, bytes, self.shared, &mut self.deadline).await?;
-        self.deadline.check(self.shared)?;
+        let leader = find_leader(Subject::KeySlot(key_slot), detour, bytes, forwarder, &mut self.deadline).await?;
+        self.deadline.check(self.local)?;
         self.begin_attempt();
         Ok(leader)
     }
@@ -59,8 +65,8 @@ impl<'a> Retry<'a> {
         if let Some(began) = self.attempt_began.take() {
             self.deadline.note_attempt(began);
         }
-        self.deadline.check(self.shared)?;
-        self.backoff.pause(&mut self.changes, self.deadline.until(self.shared)).await;
+        self.deadline.check(self.local)?;
+        self.backoff.pause(&mut self.changes, self.deadline.until(self.local)).await;
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId};
 
 use crate::leader::deadline::Deadline;
-use crate::state::{Client, Shared};
+use crate::state::{Client, Forwarder, LocalNode, moved};
 use crate::stats::LatencyEvent;
 
 #[derive(Debug)]
@@ -47,13 +47,13 @@ impl PartialEq for Leader {
 
 impl Subject {
     /// Whether a node other than `leader` is known to lead by now.
-    pub fn has_left(self, leader: NodeId, shared: &Shared) -> bool {
+    pub fn has_left(self, leader: NodeId, local: &LocalNode) -> bool {
         let (route, known) = match self {
             Self::KeySlot(key_slot) => {
-                (shared.replication.routes.route(key_slot), shared.replication.routes.leader_of(key_slot))
+                (local.replication.routes.route(key_slot), local.replication.routes.leader_of(key_slot))
             }
             Self::Group(group) => {
-                (shared.replication.routes.route_group(group), shared.replication.routes.leader_of_group(group))
+                (local.replication.routes.route_group(group), local.replication.routes.leader_of_group(group))
             }
         };
         match route {
@@ -63,19 +63,19 @@ impl Subject {
     }
 
     /// Waits until all subjects have left `leader`.
-    pub async fn all_left(subjects: impl Iterator<Item = Self> + Clone, leader: NodeId, shared: &Shared) {
-        let mut changes = shared.replication.routes.changes();
-        while !subjects.clone().all(|subject| subject.has_left(leader, shared))
+    pub async fn all_left(subjects: impl Iterator<Item = Self> + Clone, leader: NodeId, local: &LocalNode) {
+        let mut changes = local.replication.routes.changes();
+        while !subjects.clone().all(|subject| subject.has_left(leader, local))
             || planted::is(Bug::SilentLeaderIsAwaited)
         {
-            changes.changed().await.expect("`shared` holds the sender");
+            changes.changed().await.expect("the routes hold the sender");
         }
     }
 }
 
 impl Detour {
-    pub fn of_client(client: &Client, shared: &Shared) -> Self {
-        let follows_moved = shared.config.cluster_enabled && !client.switches.never_redirected.load(Ordering::Relaxed);
+    pub fn of_client(client: &Client, local: &LocalNode) -> Self {
+        let follows_moved = local.config.cluster_enabled && !client.switches.never_redirected.load(Ordering::Relaxed);
         if follows_moved { Self::Redirect } else { Self::Forward }
     }
 }
@@ -86,23 +86,23 @@ pub async fn find_leader(
     subject: Subject,
     detour: Detour,
     bytes: usize,
-    shared: &Shared,
+    forwarder: &Forwarder<'_>,
     deadline: &mut Deadline,
 ) -> Result<Leader, WireError> {
     // Subscribed before the route is looked at, so no change in between is missed.
-    let mut changes = shared.replication.routes.changes();
+    let mut changes = forwarder.local.replication.routes.changes();
     let mut parked = None;
     let found = loop {
-        if let Some(found) = leader_now(subject, detour, &shared.replication) {
+        if let Some(found) = leader_now(subject, detour, &forwarder.local.replication) {
             break found;
         }
-        let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
+        let parked = parked.get_or_insert_with(|| forwarder.parking.enter(bytes, &forwarder.stats.node));
         let group = match subject {
-            Subject::KeySlot(key_slot) => shared.replication.replicas.topology().group_of(key_slot.slot()),
+            Subject::KeySlot(key_slot) => forwarder.local.replication.replicas.topology().group_of(key_slot.slot()),
             Subject::Group(group) => group,
         };
-        let change = Box::pin(deadline.await_change(group, &mut changes, shared));
-        let has_changed = match parked.shed_at(shared.config.park_time_max()) {
+        let change = Box::pin(deadline.await_change(group, &mut changes, forwarder.local));
+        let has_changed = match parked.shed_at(forwarder.local.config.park_time_max()) {
             Some(shed) => tokio::time::timeout_at(shed, change).await.unwrap_or(false),
             None => change.await,
         };
@@ -114,7 +114,7 @@ pub async fn find_leader(
         if !matches!(found, Err(WireError::ClusterDown)) {
             parked.note_routed();
         }
-        shared.note_latency(LatencyEvent::Parked, parked.waited_ms());
+        forwarder.latency.note(LatencyEvent::Parked, parked.waited_ms(), &forwarder.local.parameters);
     }
     found
 }
@@ -133,12 +133,4 @@ pub fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -
         (Route::Down, _) => Err(WireError::ClusterDown),
         (Route::Park, _) => return None,
     })
-}
-
-/// `address` is `host:port`.
-pub fn moved(key_slot: KeySlot, address: &str) -> WireError {
-    match address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
-        Some((host, port)) => WireError::Moved { key_slot: key_slot.get(), host: host.to_string(), port },
-        None => WireError::ClusterDown,
-    }
 }

@@ -62,7 +62,7 @@ pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>,
 
 pub(super) async fn serve_registered(accepted: Accepted, registered: Registered, password_needed: bool) {
     let (client, shared) = (registered.client.clone(), registered.shared.clone());
-    let Some(mut stream) = handshake::open(accepted, &client, shared.tls()).await else { return };
+    let Some(mut stream) = handshake::open(accepted, &client, shared.local.tls()).await else { return };
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
     let output = Output::new(write_half, &shared.output_bytes, &registered.client);
@@ -249,8 +249,8 @@ impl Connection<'_> {
         let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
         let need = (needs_grant && !self.grant.covers(bytes)).then(|| {
             // This may be the connection's first request.
-            self.session.refresh_permissions(self.shared);
-            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, self.shared)
+            self.session.refresh_permissions(&self.shared.users);
+            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, &self.shared.local)
         });
         let Session { client, notifications, .. } = &mut self.session;
         let read = async {
@@ -295,7 +295,7 @@ impl Connection<'_> {
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
             || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
             || awaited >= LARGE_BYTES_MIN
-            || self.session.must_authenticate(self.shared)
+            || self.session.must_authenticate(&self.shared.access())
             || !self.output.account().has_room()
             || !self.output.account().budget().may_gather()
             || !self.input.has_unread()
@@ -322,7 +322,7 @@ impl Connection<'_> {
             if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
                 return Ok(Flow::Close);
             }
-            let is_stranger = self.session.must_authenticate(self.shared);
+            let is_stranger = self.session.must_authenticate(&self.shared.access());
             // AUTH lifts the limits for the very next request.
             let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
             self.session.sampler.begin_pipeline();
@@ -350,7 +350,9 @@ impl Connection<'_> {
             let discards = last && self.refuse_oversized();
             let reply_bytes = self.output.reply.len();
             self.send()?;
-            self.session.sampler.end_pipeline(self.shared);
+            if let Some(times) = self.session.sampler.end_pipeline() {
+                self.shared.note_write_stages(times);
+            }
             if is_stranger {
                 self.limit_stranger(reply_bytes).await?;
             }
@@ -369,7 +371,7 @@ impl Connection<'_> {
             made = self.output.make_room(bytes_max) => made.map(|()| Flow::Continue),
             // A client that reads nothing must not hold up a stop for as long as it likes.
             () = self.session.client.killed() => Ok(Flow::Close),
-            never = self.input.read_ahead(self.shared) => match never {},
+            never = self.input.read_ahead(&self.shared.local) => match never {},
         }
     }
 
@@ -390,7 +392,7 @@ impl Connection<'_> {
 
     /// After a pipeline that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
     async fn limit_stranger(&mut self, reply_bytes: usize) -> io::Result<()> {
-        if !self.session.must_authenticate(self.shared) {
+        if !self.session.must_authenticate(&self.shared.access()) {
             self.unread_unauthenticated = 0;
             return Ok(());
         }
@@ -410,7 +412,7 @@ impl Connection<'_> {
     }
 
     fn next_read_bytes(&self) -> usize {
-        if self.session.must_authenticate(self.shared) {
+        if self.session.must_authenticate(&self.shared.access()) {
             return READ_BYTES_UNAUTHENTICATED;
         }
         next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought).max(self.read_bytes)
@@ -432,9 +434,10 @@ impl Connection<'_> {
         let (word_bytes_max, request_bytes_max) =
             (tunables.proto_max_bulk_len as u64, tunables.client_query_buffer_limit);
         self.reader.set_limits(ReadLimits { word_bytes_max, request_bytes_max, requests_max });
-        self.reader.set_authenticated(!self.session.must_authenticate(self.shared));
+        self.reader.set_authenticated(!self.session.must_authenticate(&self.shared.access()));
         self.requests.clear();
-        let (mut decoded, names) = (self.reader.decode(&self.buffer, &mut self.requests), &self.shared.command_names);
+        let (mut decoded, names) =
+            (self.reader.decode(&self.buffer, &mut self.requests), &self.shared.local.command_names);
         if names.has_changes() {
             decoded = self.requests.replace_names(&self.buffer, |args| names.replacement(args)).and(decoded);
         }
@@ -471,7 +474,7 @@ impl Connection<'_> {
             biased;
             flow = pipeline.run() => flow,
             () = client.killed() => Ok(Flow::Close),
-            never = self.input.read_ahead(self.shared) => match never {},
+            never = self.input.read_ahead(&self.shared.local) => match never {},
         };
         if is_long {
             task::move_to(Place::Worker).await;

@@ -13,7 +13,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use crate::client::ReadHalf;
-use crate::state::{Account, Activity, Buffer, Shared};
+use crate::state::{Account, Activity, Buffer, LocalNode};
 
 /// The most that is read ahead, unless the client's own limits are lower.
 const AHEAD_BYTES_MAX: usize = 512 << 20;
@@ -53,17 +53,17 @@ impl<'a> Input<'a> {
     /// Reads ahead once the connection is paused, and never ends. Cancel-safe.
     ///
     /// Nothing wakes it for the pause, so it must be polled after the future that pauses, in the same task.
-    pub async fn read_ahead(&mut self, shared: &Shared) -> std::convert::Infallible {
+    pub async fn read_ahead(&mut self, local: &LocalNode) -> std::convert::Infallible {
         let account = self.account;
         std::future::poll_fn(|_| if account.is(Activity::Paused) { Poll::Ready(()) } else { Poll::Pending }).await;
         // An error or the end of the stream shows again at the next ordinary read or write.
-        let _ = Box::pin(self.fill_ahead(shared)).await;
+        let _ = Box::pin(self.fill_ahead(local)).await;
         std::future::pending().await
     }
 
-    async fn fill_ahead(&mut self, shared: &Shared) -> io::Result<()> {
+    async fn fill_ahead(&mut self, local: &LocalNode) -> io::Result<()> {
         let bytes_max = {
-            let tunables = shared.parameters.tunables();
+            let tunables = local.parameters.tunables();
             AHEAD_BYTES_MAX.min(tunables.client_query_buffer_limit).min(tunables.client_output_limit)
         };
         while self.ahead_bytes < bytes_max {

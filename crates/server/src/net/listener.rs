@@ -100,7 +100,7 @@ impl Listener {
         loop {
             tokio::select! {
                 () = stopped(&mut stop) => break,
-                () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared),
+                () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared.clients, &self.shared.stats),
                 _ = sweep.tick() => {
                     sweep.reset_after(until_tick(SWEEP_INTERVAL));
                     let timeout_s = self.shared.parameters.tunables().timeout_s;
@@ -256,9 +256,10 @@ impl AcceptedBy {
                 NodeMetrics::limit_reached("maxclients").increment(u64::from(text != PROTECTED_MODE_TEXT));
                 let reply = format!("-{text}\r\n");
                 match stream {
-                    Accepted::Tcp(socket) if shared.tls().is_on() => {
+                    Accepted::Tcp(socket) if shared.local.tls().is_on() => {
                         if let Ok(place) = self.refusals.clone().try_acquire_owned() {
-                            tasks.start_on(handshake::refuse(socket, reply, shared.tls().clone(), place), runtime);
+                            tasks
+                                .start_on(handshake::refuse(socket, reply, shared.local.tls().clone(), place), runtime);
                         }
                     }
                     // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.

@@ -8,7 +8,7 @@ use kvorum_command::{Flag, NodeCommand, Row, Run, WireError};
 use kvorum_protocol::{Args, AwaitedWord};
 
 use crate::client::Session;
-use crate::state::{Need, Shared, Use};
+use crate::state::{LocalNode, Need, Use};
 
 /// No command has more options behind its value, so a request with more words to come repeats its first ones.
 const OPTION_COUNT_MAX: usize = 8;
@@ -19,7 +19,7 @@ pub(super) fn need_of(
     word: Option<AwaitedWord<'_>>,
     announced_bytes: usize,
     session: &Session,
-    shared: &Shared,
+    local: &LocalNode,
 ) -> Need {
     let may_write = |word: AwaitedWord<'_>| {
         let writes = |row: &&Row| row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Eval(_)));
@@ -33,7 +33,7 @@ pub(super) fn need_of(
     };
     let is_write = word.is_some_and(may_write) || session.has_queued_write();
     // A command that is queued, or split among groups, is copied more often.
-    let is_whole = session.transaction.is_none() && (shared.config.cluster_enabled || shared.has_single_group());
+    let is_whole = session.transaction.is_none() && (local.config.cluster_enabled || local.has_single_group());
     let purpose = match word.and_then(|word| row_of(&word.before)) {
         Some(row) if is_write && is_whole && row.deletes_keys() => Use::Delete,
         _ if is_write => Use::Write,

@@ -20,11 +20,11 @@ use crate::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task,
 use crate::per_group::reads::{draw_key, read_leading, read_led};
 use crate::per_group::search::search_group;
 use crate::per_group::slices::read_slots;
-use crate::state::Shared;
+use crate::state::{Executor, LocalNode};
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
 pub async fn answer_for_group(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: &Arc<Group>,
     args: &Args<'_>,
@@ -50,14 +50,15 @@ pub async fn answer_for_group(
             outcome_of(read_led(group, read).await)
         }
         Some(Question::Slots(slots, Task::Flush { database })) if database.is_none_or(is_database) => {
-            outcome_of(flush(shared, session, group, &slots, database).await)
+            outcome_of(flush(executor.local, session, group, &slots, database).await)
         }
         Some(Question::Slots(slots, Task::Command)) => {
-            outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
+            outcome_of(run_command(executor, session, group, &slots, &args.behind(1)).await)
         }
         Some(Question::Slots(slots, Task::Search { version, room_bytes })) => {
             let queries = args.get(1).unwrap_or_default();
-            let searched = Box::pin(search_group(shared, session, group, (slots, version, room_bytes), queries)).await;
+            let searched =
+                Box::pin(search_group(executor, session, group, (slots, version, room_bytes), queries)).await;
             let bytes = searched.as_ref().map_or(0, |searched| searched.value.bytes());
             offload_if_long(bytes, move || outcome_of(searched)).await.unwrap_or(Attempt::NotDone)
         }
@@ -65,13 +66,13 @@ pub async fn answer_for_group(
             if args.len() > 1 =>
         {
             let asked = (slots, room_bytes, task.level());
-            let found = Box::pin(find_series(shared, session, group, asked, &args.behind(1))).await;
+            let found = Box::pin(find_series(&executor.limits, session, group, asked, &args.behind(1))).await;
             kvorum_raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(group, index, durability).await),
         Some(Question::Messages) => {
             // The round trip shares its lane with the messages, and so follows them.
-            shared.tell_peers().await;
+            executor.forwarder.relay.tell_peers(executor.local).await;
             outcome_of(Ok::<_, Failure>(()))
         }
         Some(Question::AwaitedKeys) => {
@@ -109,7 +110,7 @@ fn count_keys(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
 }
 
 async fn flush(
-    shared: &Shared,
+    local: &LocalNode,
     session: &mut Session,
     group: &Group,
     wanted: &SlotSet,
@@ -119,12 +120,12 @@ async fn flush(
     if slots.is_empty() {
         return Err(Failure::NotDone);
     }
-    if let Some(error) = refusal_of_flush(group, shared) {
+    if let Some(error) = refusal_of_flush(group, local) {
         return Err(error.into());
     }
     let mut chunk = group.new_chunk(session.protocol);
     if chunk.push_flush_slots(&slots, database).is_err() {
-        shared.replication.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+        local.replication.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
         chunk = group.new_chunk(session.protocol);
         chunk.push_flush_slots(&slots, database)?;
     }

@@ -1,7 +1,5 @@
 //! One question to the leader of a group.
 
-use std::sync::Arc;
-
 use bytes::BytesMut;
 use kvorum_group::CallOutcome;
 use kvorum_protocol::Args;
@@ -13,11 +11,11 @@ use crate::leader::{
 };
 use crate::per_group::answer::answer_for_group;
 use crate::per_group::question::{Covered, check_reply, encode_answer};
-use crate::state::Shared;
+use crate::state::Executor;
 
 /// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `deadline`.
 pub async fn ask_leader(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: GroupId,
     args: &Args<'_>,
@@ -25,17 +23,19 @@ pub async fn ask_leader(
     mut deadline: Deadline,
 ) -> Attempt<BytesMut> {
     let subject = Subject::Group(group);
-    let node = match find_leader(subject, Detour::Forward, 0, shared, &mut deadline).await {
-        Ok(Leader::Local(group)) => return answer_for_group(shared, session, &group, args).await,
+    let node = match find_leader(subject, Detour::Forward, 0, &executor.forwarder, &mut deadline).await {
+        Ok(Leader::Local(group)) => return answer_for_group(executor, session, &group, args).await,
         Ok(Leader::Remote(node)) => node,
         Err(_) => return Attempt::NotDone,
     };
-    let Some(exchange) = Exchange::begin(node, purpose, shared, session).await else { return Attempt::NotDone };
-    let words = CallWriter::of([*args].into_iter());
-    let Some(exchange) = exchange.offer(Call::Group(group), words, subject, shared, session).await else {
+    let Some(exchange) = Exchange::begin(node, purpose, &executor.forwarder, session).await else {
         return Attempt::NotDone;
     };
-    match exchange.complete([subject].into_iter(), shared, session).await {
+    let words = CallWriter::of([*args].into_iter());
+    let Some(exchange) = exchange.offer(Call::Group(group), words, subject, &executor.forwarder, session).await else {
+        return Attempt::NotDone;
+    };
+    match exchange.complete([subject].into_iter(), &executor.forwarder, session).await {
         (reply, Response::Replied { .. }) => Attempt::Done(reply.into()),
         (_, Response::Recovered(outcome)) => recovered_answer(*outcome),
         (_, Response::NotDone) => Attempt::NotDone,

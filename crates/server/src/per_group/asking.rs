@@ -1,7 +1,6 @@
 //! Puts questions to the leaders of several groups at the same time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,7 +13,7 @@ use crate::client::Session;
 use crate::leader::{Attempt, Deadline, Purpose};
 use crate::per_group::ask_leader::ask_leader;
 use crate::per_group::question::{Question, decode_answer};
-use crate::state::Shared;
+use crate::state::Executor;
 
 /// Questions that are asked one after another. A channel carries one call at a time, so the groups that another
 /// node leads share a lane. Every other group has its own.
@@ -26,14 +25,15 @@ enum Lane {
 
 /// Asks one group a question that changes no key. `None` if no answer has come within `wait`.
 pub async fn ask_once<T: DeserializeOwned>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: GroupId,
     question: Question<'_>,
     wait: Duration,
 ) -> Option<T> {
     let (words, deadline) = (question.words(&[]), Deadline::default());
-    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), Purpose::Status, deadline)).await
+    match tokio::time::timeout(wait, ask_leader(executor, session, group, &words.args(), Purpose::Status, deadline))
+        .await
     {
         Ok(Attempt::Done(reply)) => decode_answer(&reply).ok(),
         Ok(Attempt::NotDone | Attempt::Unknown) | Err(_) => None,
@@ -42,7 +42,7 @@ pub async fn ask_once<T: DeserializeOwned>(
 
 /// Makes one attempt for each question. The outcomes are in no particular order.
 pub async fn ask_each(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     questions: Vec<(GroupId, OwnedArgs)>,
     is_write: bool,
@@ -50,14 +50,18 @@ pub async fn ask_each(
 ) -> Vec<(GroupId, Attempt<BytesMut>)> {
     let purpose = move |group| if is_write { Purpose::Write(group) } else { Purpose::Read };
     if let [(group, words)] = &questions[..] {
-        return vec![(*group, ask_leader(shared, session, *group, &words.args(), purpose(*group), deadline).await)];
+        return vec![(*group, ask_leader(executor, session, *group, &words.args(), purpose(*group), deadline).await)];
     }
     // § As after any forwarded call, a later read at a replica must be no older than these answers.
     session.last_forwarded = None;
     let mut lanes = BTreeMap::<Lane, Vec<_>>::new();
     for (group, words) in questions {
-        let node =
-            shared.replication.routes.leader_of_group(group).filter(|node| *node != shared.replication.replicas.node());
+        let node = executor
+            .local
+            .replication
+            .routes
+            .leader_of_group(group)
+            .filter(|node| *node != executor.local.replication.replicas.node());
         lanes.entry(node.map_or(Lane::Group(group), Lane::Node)).or_default().push((group, words));
     }
     let asking = lanes.into_iter().map(|(lane, questions)| {
@@ -67,7 +71,7 @@ pub async fn ask_each(
             for (group, words) in questions {
                 outcomes.push((
                     group,
-                    ask_leader(shared, &mut borrowed, group, &words.args(), purpose(group), deadline).await,
+                    ask_leader(executor, &mut borrowed, group, &words.args(), purpose(group), deadline).await,
                 ));
             }
             (lane, borrowed, outcomes)

@@ -4,8 +4,6 @@
 //! the slots that it has really covered, and only the others are divided again. So no slot is missed or covered twice,
 //! however slots and leaderships move, and finished parts are never repeated.
 
-use std::sync::Arc;
-
 use bytes::BytesMut;
 use kvorum_command::{Row, WireError};
 use kvorum_protocol::slot::SlotSet;
@@ -19,7 +17,7 @@ use crate::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::per_group::asking::ask_each;
 use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, decode_answer};
-use crate::state::Shared;
+use crate::state::{Executor, LocalNode};
 
 /// Why a write has not covered all its slots.
 #[derive(Debug)]
@@ -32,14 +30,14 @@ pub enum WriteError {
 
 /// `command` is what the user must be allowed to run. `words` makes the question for one group's share of the slots.
 pub async fn read_slots<T: DeserializeOwned + Send + 'static>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     command: (&'static Row, &Args<'_>),
     slots: SlotSet,
     words: impl Fn(SlotSet) -> OwnedArgs,
 ) -> Result<Vec<Covered<T>>, WireError> {
     let mut parts = Vec::new();
-    match gather(shared, session, command, slots, words, false, &mut parts).await {
+    match gather(executor, session, command, slots, words, false, &mut parts).await {
         Ok(()) => Ok(parts),
         Err(WriteError::Refused(error)) => Err(error),
         Err(WriteError::Unknown) => unreachable!("a lost read is tried again"),
@@ -48,14 +46,14 @@ pub async fn read_slots<T: DeserializeOwned + Send + 'static>(
 
 /// Like [`read_slots`].
 pub async fn write_slots<T: DeserializeOwned + Send + 'static>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     command: (&'static Row, &Args<'_>),
     slots: SlotSet,
     words: impl Fn(SlotSet) -> OwnedArgs,
 ) -> Result<Vec<Covered<T>>, WriteError> {
     let mut parts = Vec::new();
-    match gather(shared, session, command, slots, words, true, &mut parts).await {
+    match gather(executor, session, command, slots, words, true, &mut parts).await {
         Ok(()) => Ok(parts),
         // § Clients take OOM or CLUSTERDOWN to mean that nothing has happened.
         Err(WriteError::Refused(reason)) if !parts.is_empty() => {
@@ -63,7 +61,7 @@ pub async fn write_slots<T: DeserializeOwned + Send + 'static>(
         }
         Err(WriteError::Refused(error)) => Err(WriteError::Refused(error)),
         Err(WriteError::Unknown) => {
-            shared.stats.node.unknown_outcomes.increment(1);
+            executor.forwarder.stats.node.unknown_outcomes.increment(1);
             Err(WriteError::Unknown)
         }
     }
@@ -71,7 +69,7 @@ pub async fn write_slots<T: DeserializeOwned + Send + 'static>(
 
 /// Gives up with CLUSTERDOWN when no slot has been covered for as long as a request may be parked.
 async fn gather<T: DeserializeOwned + Send + 'static>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     (row, args): (&'static Row, &Args<'_>),
     mut left: SlotSet,
@@ -79,16 +77,18 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
     is_write: bool,
     parts: &mut Vec<Covered<T>>,
 ) -> Result<(), WriteError> {
-    let mut retry = Retry::new(shared);
+    let mut retry = Retry::new(executor.local);
     loop {
         // Leaders are awaited first, so that the wait is no part of the attempt.
-        for group in by_group(&left, shared).into_keys() {
-            let _ = find_leader(Subject::Group(group), Detour::Forward, 0, shared, &mut retry.deadline).await;
+        for group in by_group(&left, executor.local).into_keys() {
+            let _ =
+                find_leader(Subject::Group(group), Detour::Forward, 0, &executor.forwarder, &mut retry.deadline).await;
         }
         retry.begin_attempt();
-        let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
+        let questions =
+            by_group(&left, executor.local).into_iter().map(|(group, slots)| (group, words(slots))).collect();
         let (mut refusal, before) = (None, left);
-        for (group, outcome) in ask_each(shared, session, questions, is_write, retry.deadline).await {
+        for (group, outcome) in ask_each(executor, session, questions, is_write, retry.deadline).await {
             // Decoding copies an answer. Queries have their own room, and the other answers are small.
             if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, Merge::of(row)) {
                 session.client.account.admit_read_copies(reply.len()).await.map_err(WriteError::Refused)?;
@@ -119,9 +119,9 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
         }
         match left == before {
             true => retry.pause().await.map_err(WriteError::Refused)?,
-            false => retry = Retry::new(shared),
+            false => retry = Retry::new(executor.local),
         }
-        session.check_again(row, args, shared).map_err(|error| WriteError::Refused(error.into()))?;
+        session.check_again(row, args, &executor.access).map_err(|error| WriteError::Refused(error.into()))?;
     }
 }
 
@@ -130,8 +130,8 @@ async fn decode<T: DeserializeOwned + Send + 'static>(reply: BytesMut) -> Result
     offload_if_long(reply.len(), move || decode_answer(&reply)).await.ok_or(WireError::Misunderstood)?
 }
 
-fn by_group(slots: &SlotSet, shared: &Shared) -> SortedMap<GroupId, SlotSet> {
-    let (topology, mut groups) = (shared.replication.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
+fn by_group(slots: &SlotSet, local: &LocalNode) -> SortedMap<GroupId, SlotSet> {
+    let (topology, mut groups) = (local.replication.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
     let mut slots = slots.iter().peekable();
     // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
     while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {

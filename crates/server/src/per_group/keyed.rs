@@ -17,7 +17,7 @@ use crate::leader::refusal_at;
 use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
-use crate::state::{ADMITTED_BYTES_MIN, Refusal, Reservation, Shared};
+use crate::state::{ADMITTED_BYTES_MIN, Executor, LocalNode, Refusal, Reservation};
 
 /// Why a question has no answer.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl From<ReadAllError> for Failure {
 /// Runs the command on its keys in the slots that the group owns now. Keys of a slot that is being handed to another
 /// group are left out, so that a long run of moves cannot hold up a command with many keys.
 pub(super) async fn run_command(
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: &Group,
     wanted: &SlotSet,
@@ -63,7 +63,7 @@ pub(super) async fn run_command(
     let args = if kvorum_command::keys_of(row, args).all(|key| slots.contains_key(key)) {
         *args
     } else {
-        Merge::admit_parts(row, args, shared).await?;
+        Merge::admit_parts(row, args, &executor.limits).await?;
         part.insert(merge.part(args, &slots, |words| OwnedArgs::from_words(words))).args()
     };
     if !row.accepts(args.len()) {
@@ -73,18 +73,18 @@ pub(super) async fn run_command(
     let key_slots = kvorum_command::key_slots_of(row, &args)?;
     let key_slot = *key_slots.first().ok_or(Failure::NotDone)?;
     // The rule against joint ops in a cluster of several groups does not hold for a part.
-    if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, shared) {
+    if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, executor.local) {
         return Err(error.into());
     }
-    shared.replication.routes.slot_requests().note(key_slot.slot(), 1);
+    executor.local.replication.routes.slot_requests().note(key_slot.slot(), 1);
     let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
     let reply = if matches!(row.run, Run::Read(_)) {
-        let reply = read(shared, session, group, target, &args).await?;
+        let reply = read(executor, session, group, target, &args).await?;
         // Encoding the answer copies it twice.
         session.client.account.admit_read_copies(2 * reply.len()).await?;
         reply
     } else {
-        let chunk = plan_write(shared, session, group, target, &args).await?;
+        let chunk = plan_write(executor.local, session, group, target, &args).await?;
         submit_write(session, group, chunk, &slots).await?
     };
     check_reply(&reply)?;
@@ -92,7 +92,7 @@ pub(super) async fn run_command(
 }
 
 async fn plan_write(
-    shared: &Shared,
+    local: &LocalNode,
     session: &Session,
     group: &Group,
     target: Target,
@@ -100,14 +100,13 @@ async fn plan_write(
 ) -> Result<Chunk, WireError> {
     let plan = || {
         let mut chunk = group.new_chunk(session.protocol).in_database(session.database);
-        let cues =
-            session.cueing(shared).into_iter().flat_map(|cueing| cueing.cues(target.row, args, session.database));
+        let cues = session.cueing(local).into_iter().flat_map(|cueing| cueing.cues(target.row, args, session.database));
         cues.for_each(|cue| chunk.push_cue(cue));
         chunk.push_write(target, args, group.time().clock).map(|()| chunk)
     };
     match plan() {
         Err(WireError::FeatureLevel { .. }) => {
-            shared.replication.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+            local.replication.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
             plan()
         }
         planned => planned,
@@ -116,19 +115,19 @@ async fn plan_write(
 
 /// § A read without room drops its values, and runs again when it has room; see `state/budget/reads.rs`.
 async fn read(
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: &Group,
     target: Target,
     args: &Args<'_>,
 ) -> Result<BytesMut, Failure> {
-    let (mut marking, mut reserved) = (session.marking(shared), None);
+    let (mut marking, mut reserved) = (session.marking(executor.local), None);
     loop {
-        let shortage = match take_values(shared, session, group, target, args, marking).await? {
+        let shortage = match take_values(executor, session, group, target, args, marking).await? {
             (_, Some(mut job)) => {
                 let jobs = std::slice::from_mut(&mut job);
-                match Admitted::first_of(jobs, reserved.take(), shared, &session.client.account).await {
-                    Ok(admitted) => return compute(shared, session, job, admitted).await,
+                match Admitted::first_of(jobs, reserved.take(), &executor.limits, &session.client.account).await {
+                    Ok(admitted) => return compute(executor, session, job, admitted).await,
                     Err(shortage) => shortage,
                 }
             }
@@ -148,7 +147,7 @@ async fn read(
 
 /// The read's reply with its large values still shared, or the job that will write it.
 async fn take_values(
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &mut Session,
     group: &Group,
     target: Target,
@@ -156,7 +155,7 @@ async fn take_values(
     marking: Marking,
 ) -> Result<(Replies, Option<Box<Job>>), Failure> {
     let (protocol, database) = (session.protocol, session.database);
-    let cueing = session.cueing(shared);
+    let cueing = session.cueing(executor.local);
     let read = |group: &Group| {
         // § A tracked key is registered before it is read.
         cueing.iter().flat_map(|cueing| cueing.cues(target.row, args, database)).for_each(|cue| group.report_cue(cue));
@@ -164,7 +163,7 @@ async fn take_values(
         if target.has_many_keys(args) && !group.refuses_expiry() {
             return (None, reply);
         }
-        reply.set_meter(shared.clients.budget.room.replies.clone());
+        reply.set_meter(executor.limits.budget.room.replies.clone());
         let outcome = target.read(args, group.keyspace(), database, Time { marking, ..group.time() }, &mut reply);
         if !reply.end_meter(0) {
             WireError::NoMemoryLeft.reply(&mut reply);
@@ -205,12 +204,17 @@ fn filled_in(mut replies: Replies) -> BytesMut {
 }
 
 /// Finishes a long read where it blocks nobody.
-async fn compute(shared: &Shared, session: &Session, job: Box<Job>, admitted: Admitted) -> Result<BytesMut, Failure> {
+async fn compute(
+    executor: &Executor<'_>,
+    session: &Session,
+    job: Box<Job>,
+    admitted: Admitted,
+) -> Result<BytesMut, Failure> {
     let write = |reply: &mut Reply| {
         job.run(reply);
         reply.fill_in();
     };
-    admitted.compute(write, shared, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
+    admitted.compute(write, &executor.limits, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
 }
 
 /// Like [`submit`], for a write that covers `slots`.

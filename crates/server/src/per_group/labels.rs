@@ -17,7 +17,7 @@ use crate::client::Session;
 use crate::per_group::keyed::Failure;
 use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
 use crate::per_group::reads::read_leading;
-use crate::state::Shared;
+use crate::state::ReplyLimits;
 
 /// How long a query may run in one group. It holds up no write meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ impl Labelled {
 /// buckets only move forward from there. A slot that arrives later brings all its earlier writes. So the long read that
 /// follows needs no lease. `level` is that of the question's task.
 pub(super) async fn find_series(
-    shared: &Shared,
+    limits: &ReplyLimits<'_>,
     session: &Session,
     group: &Arc<Group>,
     (wanted, room_bytes, level): (SlotSet, usize, u16),
@@ -55,8 +55,8 @@ pub(super) async fn find_series(
         return Err(WireError::Misunderstood.into());
     };
     let reduces = level >= Labelled::Grouped(FoundGroups::default()).level();
-    let time = Time { marking: session.marking(shared), ..read_leading(group, Group::time).await? };
-    let permit = shared.computing.clone().acquire_owned().await.map_err(|_| Failure::NotDone)?;
+    let time = Time { marking: session.marking(limits.local), ..read_leading(group, Group::time).await? };
+    let permit = limits.computing.clone().acquire_owned().await.map_err(|_| Failure::NotDone)?;
     task::name_command(row.name);
     let (words, replica, database) = (OwnedArgs::copy(args), group.clone(), session.database);
     let find = move || {

@@ -1,6 +1,5 @@
 //! What only the leaders know, and what a plain node therefore asks them for.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::Row;
@@ -11,16 +10,18 @@ use crate::client::Session;
 use crate::leader::target_of;
 use crate::per_group::asking::ask_once;
 use crate::per_group::question::Question;
-use crate::state::{Relay, Shared};
+use crate::state::{Executor, LocalNode, Relay};
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
-pub async fn awaited_keys_elsewhere(shared: &Arc<Shared>, session: &mut Session) -> (usize, usize) {
-    let (topology, mut sums) = (shared.replication.replicas.topology(), (0, 0));
-    for group in topology.groups_in_use().filter(|group| shared.replication.routes.leader_of_group(*group).is_some()) {
-        let counts: Option<(usize, usize)> = ask_once(shared, session, group, Question::AwaitedKeys, WAIT_MAX).await;
+pub async fn awaited_keys_elsewhere(executor: &Executor<'_>, session: &mut Session) -> (usize, usize) {
+    let (topology, mut sums) = (executor.local.replication.replicas.topology(), (0, 0));
+    for group in
+        topology.groups_in_use().filter(|group| executor.local.replication.routes.leader_of_group(*group).is_some())
+    {
+        let counts: Option<(usize, usize)> = ask_once(executor, session, group, Question::AwaitedKeys, WAIT_MAX).await;
         let (all, needed) = counts.unwrap_or_default();
         sums = (sums.0 + all, sums.1 + needed);
     }
@@ -32,37 +33,38 @@ pub async fn awaited_keys_elsewhere(shared: &Arc<Shared>, session: &mut Session)
 pub async fn is_full_elsewhere(
     row: &'static Row,
     args: &Args<'_>,
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
 ) -> bool {
-    let replication = &shared.replication;
-    if shared.config.cluster_enabled || row.run.plan().is_none() {
+    let replication = &executor.local.replication;
+    if executor.local.config.cluster_enabled || row.run.plan().is_none() {
         return false;
     }
-    let Ok(target) = target_of(row, args, shared) else { return false };
+    let Ok(target) = target_of(row, args, executor.local) else { return false };
     let (group, bytes) =
         (replication.replicas.topology().group_of(target.key_slot.slot()), || kvorum_command::needed_bytes(row, args));
     let seems_full =
         replication.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
-    seems_full && ask_once(shared, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
+    seems_full && ask_once(executor, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
 }
 
 /// § To be called before `publisher`, which is this node or a leader, may publish for the connection. Only one node's
 /// messages stay in order on their way, so those that other nodes have published for the connection must arrive first.
-pub async fn await_earlier_messages(publisher: NodeId, shared: &Arc<Shared>, session: &mut Session) {
-    let is_here = publisher == shared.replication.replicas.node();
+pub async fn await_earlier_messages(publisher: NodeId, executor: &Executor<'_>, session: &mut Session) {
+    let is_here = publisher == executor.local.replication.replicas.node();
     if !is_here && std::mem::take(&mut session.has_published_here) {
         // The round trip shares its lane with the messages, and so follows them.
-        shared.tell_peers().await;
+        executor.forwarder.relay.tell_peers(executor.local).await;
     }
-    let is_elsewhere = |group: &mut GroupId| shared.replication.routes.leader_of_group(*group) != Some(publisher);
+    let is_elsewhere =
+        |group: &mut GroupId| executor.local.replication.routes.leader_of_group(*group) != Some(publisher);
     for group in session.publishers.extract_if(.., |group| is_here || is_elsewhere(group)).collect::<Vec<_>>() {
         // The leader makes the same round trip before it answers.
-        ask_once::<()>(shared, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
+        ask_once::<()>(executor, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
     }
 }
 
 /// Whether [`await_earlier_messages`] may have anything to wait for.
-pub fn has_earlier_messages(publisher: NodeId, shared: &Shared, session: &Session) -> bool {
-    !session.publishers.is_empty() || (session.has_published_here && publisher != shared.replication.replicas.node())
+pub fn has_earlier_messages(publisher: NodeId, local: &LocalNode, session: &Session) -> bool {
+    !session.publishers.is_empty() || (session.has_published_here && publisher != local.replication.replicas.node())
 }

@@ -6,7 +6,7 @@ use kvorum_command::{Row, Run, WireError, msetex_is_unconditional, parse_integer
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::SlotSet;
 
-use crate::state::{Shared, Use};
+use crate::state::{ReplyLimits, Use};
 
 /// Every part repeats the options of MSETEX. With longer ones it is not split.
 const OPTIONS_BYTES_MAX: usize = 256;
@@ -94,10 +94,10 @@ impl Merge {
     }
 
     /// Waits for room for the parts of a command: a copy of its words, and the lists from which they are built.
-    pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), WireError> {
+    pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, limits: &ReplyLimits<'_>) -> Result<(), WireError> {
         let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
         // The request's grant is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
-        shared.clients.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
+        limits.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
     }
 
     /// The number of words that belong to each key, the key included.

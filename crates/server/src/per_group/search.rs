@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::client::Session;
 use crate::per_group::keyed::Failure;
 use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
-use crate::state::{ROOM_WAIT_MAX, Shared};
+use crate::state::{Executor, ROOM_WAIT_MAX};
 
 /// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up its index's
 /// updates, and in the end the writes of that index's keys.
@@ -126,7 +126,7 @@ pub(crate) fn query_time_max(timeout_ms: Option<u64>) -> Duration {
 
 /// `version` is that of the origin's definitions.
 pub(super) async fn search_group(
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &Session,
     group: &Arc<Group>,
     (wanted, version, room_bytes): (SlotSet, u64, usize),
@@ -135,7 +135,7 @@ pub(super) async fn search_group(
     let queries: Vec<Query> = postcard::from_bytes(encoded).map_err(|_| WireError::Misunderstood)?;
     task::name_command(queries.first().ok_or(WireError::Misunderstood)?.kind.command());
     // § A leader that is behind the origin waits.
-    let catalog = shared.replication.settings.catalog_from(version).await.ok_or(Failure::NotDone)?;
+    let catalog = executor.local.replication.settings.catalog_from(version).await.ok_or(Failure::NotDone)?;
     let with_definition = |query: Query| {
         let (_, definition) = catalog.find(&query.name).filter(|(id, _)| id.0 == query.id)?;
         Some((query, definition))
@@ -157,7 +157,7 @@ pub(super) async fn search_group(
     let mut fields = if is_whole { Fields::All } else { Fields::Filled };
     let read = loop {
         let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
-        let (queries, memory) = (queries.clone(), Purse::new(&shared.searches.ledger));
+        let (queries, memory) = (queries.clone(), Purse::new(&executor.searches.ledger));
         let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
             let run =
                 Run { group: group_id, slots, began: Boottime::now(), memory, room_bytes, bytes: 0, keys: Vec::new() };
@@ -177,7 +177,7 @@ pub(super) async fn search_group(
     };
     match (read, report_id) {
         (Ok((slots, (value, keys))), _) => {
-            if !session.marking(shared).untouched {
+            if !session.marking(executor.local).untouched {
                 group.note_found(keys.iter().map(|key| &key[..]));
             }
             Ok(Covered { slots, value })

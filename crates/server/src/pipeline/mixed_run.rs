@@ -138,7 +138,7 @@ impl Pipeline<'_, '_> {
             let (request, is_joint) = match member {
                 Member::Transactional(row) => {
                     let is_full = self.session.transaction.is_some()
-                        && is_full_elsewhere(row, &args, self.shared, self.session).await;
+                        && is_full_elsewhere(row, &args, &self.shared.executor(), self.session).await;
                     let admitted = self.admit(index, row, is_full.then_some(WireError::OutOfMemory), replies);
                     let Some(admitted) = admitted else { continue };
                     admitted
@@ -220,7 +220,7 @@ impl Pipeline<'_, '_> {
         row.into_iter().for_each(|row| self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO));
         self.shared.stats.note_spread_refusal(error);
         if let WireError::Acl(error) = error {
-            self.session.note_refusal(error, self.shared);
+            self.session.note_refusal(error, &self.shared.access());
         }
     }
 
@@ -290,19 +290,25 @@ impl Pipeline<'_, '_> {
             {
                 Box::pin(self.drop_indexes_after(request, &answer)).await;
             }
-            answer.tally.note_denials(self.shared, &self.session.client);
+            answer.tally.note_denials(&self.shared.access(), &self.session.client);
             let (tally, shared) = (answer.tally, self.shared.clone());
             offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         }
         if !answer.messages.is_empty() {
-            Box::pin(await_earlier_messages(self.shared.replication.replicas.node(), self.shared, self.session)).await;
+            Box::pin(await_earlier_messages(
+                self.shared.replication.replicas.node(),
+                &self.shared.executor(),
+                self.session,
+            ))
+            .await;
             self.session.has_published_here = true;
         }
-        answer.messages.iter().for_each(|message| message.publish(self.shared));
+        answer.messages.iter().for_each(|message| message.publish(&self.shared.messaging()));
         // A transaction that was refused has only its error as a piece.
         let mut searched = Vec::new();
         if answer.pieces.len() > 1 && request.commands().first().is_some_and(|first| commands::is_search(first.row)) {
-            searched = Box::pin(commands::search_together(request.commands(), self.shared, self.session)).await;
+            searched =
+                Box::pin(commands::search_together(request.commands(), &self.shared.executor(), self.session)).await;
         }
         for piece in answer.pieces {
             match piece {
@@ -342,7 +348,7 @@ impl Pipeline<'_, '_> {
         let has_failed = matches!(answer.pieces.first(), Some(Piece::Reply(reply)) if reply.starts_with(b"-"));
         if !has_failed
             && (has_run("flushall") || (self.session.database == 0 && !has_selected))
-            && let Err(error) = commands::drop_all_indexes(self.shared).await
+            && let Err(error) = commands::drop_all_indexes(&self.shared.executor()).await
         {
             tracing::warn!(%error, "a transaction or script has flushed the keys");
         }
@@ -363,7 +369,7 @@ impl Pipeline<'_, '_> {
         let flow = Box::pin(commands::run_barrier(command, &args, &mut context)).await;
         let took = Boottime::now().saturating_since(began);
         if let NodeCommand::Client(command) = command {
-            self.session.settle_queued(command, self.shared);
+            self.session.settle_queued(command, &self.shared.tracker);
         }
         self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
         self.note_slow_commands(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((args, *row)));

@@ -64,7 +64,7 @@ impl Pipeline<'_, '_> {
     pub async fn run(mut self) -> io::Result<Flow> {
         let (mut next, mut window, mut deadline) = (0, Window::FULL, Deadline::default());
         while next < self.requests.len() {
-            self.session.refresh_permissions(self.shared);
+            self.session.refresh_permissions(&self.shared.users);
             let excepted = self.session.has_caching_exception().then_some(next);
             let (mut stop, mut collected) = self.collect(next, window);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
@@ -202,7 +202,7 @@ impl Pipeline<'_, '_> {
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
-                    spare.group = self.batch.push_keyed(request, keyed, self.shared, self.session);
+                    spare.group = self.batch.push_keyed(request, keyed, &self.shared.local, self.session);
                     if is_costly {
                         return (Stop::Yield, request + 1 - from);
                     }
@@ -346,7 +346,7 @@ impl Pipeline<'_, '_> {
     fn account(&self, began: Boottime, worked: Duration) {
         let stats = &self.shared.stats;
         let steps = &self.batch.steps;
-        self.batch.note_slot_requests(began, self.shared);
+        self.batch.note_slot_requests(began, &self.shared.local);
         let each = worked / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
         let (mut last_command, mut done_count) = (u32::MAX, 0);
         for (index, step) in steps.iter().enumerate() {
@@ -389,7 +389,7 @@ impl Pipeline<'_, '_> {
         self.shared.stats.note_spread_refusal(error);
         if let WireError::Acl(error) = error {
             self.session.client.mark_active(now, self.shared.stats.number(row));
-            self.session.note_refusal(error, self.shared);
+            self.session.note_refusal(error, &self.shared.access());
         }
     }
 
@@ -465,7 +465,7 @@ impl Pipeline<'_, '_> {
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.show_to_monitors(request);
         self.session.sampler.discard();
-        let tracked = self.session.begin_blocking_read(target.row, &args, self.shared);
+        let tracked = self.session.begin_blocking_read(target.row, &args, &self.shared.tracker);
         let mut command =
             BlockingCommand { shared: self.shared, session: self.session, output: self.output, is_denied: false };
         // Boxed, because its state would make every connection's task larger.
@@ -484,7 +484,7 @@ impl Pipeline<'_, '_> {
             self.output.take_pushes(&self.session.client.mailbox);
         }
         if let Some(invalidation_count) = tracked {
-            self.session.end_blocking_read(invalidation_count, target.row, &args, self.shared);
+            self.session.end_blocking_read(invalidation_count, target.row, &args, &self.shared.tracker);
         }
         let mark = self.output.reply.len();
         append_long(&mut self.output.reply, reply).await;
@@ -497,7 +497,7 @@ impl Pipeline<'_, '_> {
     async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
         let (shared, session) = (self.shared, &mut *self.session);
         if command == NodeCommand::Sync {
-            return Box::pin(backup::sync(shared, session, self.output)).await;
+            return Box::pin(backup::sync(&shared.backups(), session, self.output)).await;
         }
         if command != NodeCommand::Wait {
             let mark = self.output.reply.len();
@@ -536,8 +536,10 @@ impl Pipeline<'_, '_> {
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.
     async fn park(&mut self, request: usize, key_slot: KeySlot, deadline: &mut Deadline) -> Parked {
-        let detour = Detour::of_client(&self.session.client, self.shared);
-        match find_leader(Subject::KeySlot(key_slot), detour, self.bytes.len(), self.shared, deadline).await {
+        let detour = Detour::of_client(&self.session.client, &self.shared.local);
+        match find_leader(Subject::KeySlot(key_slot), detour, self.bytes.len(), &self.shared.forwarder(), deadline)
+            .await
+        {
             // The walk goes on with this request and finds the route itself.
             Ok(_) | Err(WireError::Moved { .. }) => Parked::Routed,
             Err(_) => {

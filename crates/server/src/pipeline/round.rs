@@ -58,7 +58,7 @@ struct Call {
 
 impl<'a> Rounds<'a> {
     pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
-        Self { shared, retry: Retry::new(shared), has_several_calls, is_publishing: false }
+        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false }
     }
 
     /// Makes one round. The first of the requests must be open.
@@ -75,15 +75,15 @@ impl<'a> Rounds<'a> {
         let Some(key_slot) = *key_slot else {
             return Box::pin(self.attempt_without_keys(first, request, session)).await;
         };
-        if *is_joint && !shared.has_single_group() {
-            let error = shared.advise(WireError::CrossSlot);
+        if *is_joint && !shared.local.has_single_group() {
+            let error = shared.local.advise(WireError::CrossSlot);
             let is_split = !shared.config.cluster_enabled
                 && request.commands().first().is_some_and(|own| is_splittable(request.row, &own.args.args(), &error));
             *first = if is_split { State::Split(request.row) } else { refused(request, &error, session) };
             return Ok(());
         }
-        let detour = session.detour(request.row, key_slot, shared);
-        match self.retry.next_leader(key_slot, detour, request.bytes).await {
+        let detour = session.detour(request.row, key_slot, &shared.local);
+        match self.retry.next_leader(key_slot, detour, request.bytes, &shared.forwarder()).await {
             Ok(_) => (),
             // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
             Err(WireError::Moved { .. }) if request.watched().is_some() => {
@@ -96,7 +96,7 @@ impl<'a> Rounds<'a> {
                 return Ok(());
             }
         }
-        session.refresh_permissions(shared);
+        session.refresh_permissions(&shared.users);
         waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
         let calls = loop {
             let version = shared.replication.routes.version();
@@ -107,7 +107,7 @@ impl<'a> Rounds<'a> {
         };
         let outcome = self.make_calls(calls, waiting, session).await;
         if !matches!(waiting[0].state, State::Open(_)) {
-            self.retry = Retry::new(shared);
+            self.retry = Retry::new(&shared.local);
         }
         outcome
     }
@@ -136,7 +136,7 @@ impl<'a> Rounds<'a> {
     fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
         let (shared, topology) = (self.shared, self.shared.replication.replicas.topology());
         let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
-        let has_single_group = shared.has_single_group();
+        let has_single_group = shared.local.has_single_group();
         // Nothing so far is to be done outside the first call.
         let mut is_in_turn = true;
         // The call with an EVAL whose script is not cached yet. An EVALSHA in another call might not find it.
@@ -166,7 +166,7 @@ impl<'a> Rounds<'a> {
             if (request.watched().is_some() && !calls.is_empty()) || (*is_joint && !has_single_group) {
                 break;
             }
-            let detour = session.detour(request.row, key_slot, shared);
+            let detour = session.detour(request.row, key_slot, &shared.local);
             let Some(Ok(leader)) = leader_now(Subject::KeySlot(key_slot), detour, &shared.replication) else { break };
             let group = match &leader {
                 Leader::Local(group) => group.id(),
@@ -206,8 +206,8 @@ impl<'a> Rounds<'a> {
         let shared = self.shared;
         if let Some(Call { leader, series, .. }) = calls.first() {
             let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.replicas.node() };
-            if has_earlier_messages(publisher, shared, session) && series.may_publish() {
-                Box::pin(await_earlier_messages(publisher, shared, session)).await;
+            if has_earlier_messages(publisher, &shared.local, session) && series.may_publish() {
+                Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
             }
         }
         let (mut local, mut forwarded) = (Few::new(), Vec::new());
@@ -216,7 +216,7 @@ impl<'a> Rounds<'a> {
             match leader {
                 Leader::Local(group) => local.push((places, series, group)),
                 Leader::Remote(node) => {
-                    let sent = Box::pin(Forwarded::send(node, group, &series, shared, session)).await;
+                    let sent = Box::pin(Forwarded::send(node, group, &series, &shared.forwarder(), session)).await;
                     forwarded.push((places, series, sent));
                 }
             }
@@ -225,10 +225,11 @@ impl<'a> Rounds<'a> {
             [] if forwarded.len() <= 1 => Few::new(),
             [(_, series, group)] if forwarded.is_empty() => smallvec![propose(group, series, shared, session).await],
             all => {
+                let forwarder = shared.forwarder();
                 // § A leader closes a client whose long response is neither pulled nor parked, so none waits its turn.
                 let receiving: Vec<_> = forwarded
                     .iter_mut()
-                    .filter_map(|(_, series, sent)| Some(sent.as_mut().ok()?.receive(series, shared)))
+                    .filter_map(|(_, series, sent)| Some(sent.as_mut().ok()?.receive(series, &forwarder)))
                     .collect();
                 let proposing = join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session)));
                 tokio::join!(proposing, join_all(receiving)).0.into()
@@ -240,7 +241,7 @@ impl<'a> Rounds<'a> {
         }
         for (places, series, sent) in forwarded {
             let attempt = match sent {
-                Ok(sent) => Box::pin(sent.complete(&series, shared, session)).await,
+                Ok(sent) => Box::pin(sent.complete(&series, &shared.forwarder(), session)).await,
                 Err(attempt) => attempt,
             };
             result = self.place(attempt, &places, &series, waiting).and(result);
@@ -284,7 +285,7 @@ fn check_again(state: &mut State, shared: &Shared, session: &Session) {
     let commands = request.commands().iter().map(|Queued { row, args }| (*row, args.args()));
     let checked = permissions.check_sequence(session.database, commands);
     let Err(denial) = checked else { return };
-    session.note_refusal(&denial, shared);
+    session.note_refusal(&denial, &shared.access());
     let error = match request.work {
         Work::Transaction { .. } => TransactionError::AbortedBy(Box::new(denial.into())).into(),
         Work::Script(_) | Work::Command(_) => denial.into(),

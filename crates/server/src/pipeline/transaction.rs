@@ -14,8 +14,9 @@ use crate::client::{KeyMix, Queued, Transaction};
 use crate::commands::{check_queued_search, is_search};
 use crate::dispatch::is_splittable;
 use crate::evaluate::{Request, Work};
-use crate::leader::{moved, refusal_at, target_of};
+use crate::leader::{refusal_at, target_of};
 use crate::pipeline::request_pipeline::Pipeline;
+use crate::state::moved;
 
 impl Pipeline<'_, '_> {
     /// Answers the request at once, or returns the transaction or script that it starts. `refusal` is what
@@ -81,7 +82,7 @@ impl Pipeline<'_, '_> {
                 if let Some(Err(error)) =
                     session.transaction.as_ref().map(|open| open.check_again(&session.permissions, session.database))
                 {
-                    session.note_refusal(&error, self.shared);
+                    session.note_refusal(&error, &self.shared.access());
                     session.transaction = None;
                     session.take_watched();
                     return Err(TransactionError::AbortedBy(Box::new(error.into())).into());
@@ -130,10 +131,10 @@ impl Pipeline<'_, '_> {
         }
         // In plain mode, shard channels belong to no slot.
         let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));
-        match target_of(row, args, self.shared) {
+        match target_of(row, args, &self.shared.local) {
             _ if is_channel && !self.shared.config.cluster_enabled => (),
             Ok(target) => match self.shared.replication.routes.route(target.key_slot) {
-                Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
+                Route::Local(group) => refusal_at(&group, target, args, &self.shared.local).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {
                     self.session.note_redirect();
                     return Err(moved(target.key_slot, &address));
@@ -164,7 +165,7 @@ impl Pipeline<'_, '_> {
     fn script_request(&self, row: &'static Row, args: &Args<'_>) -> Result<Request, WireError> {
         let key_slot = match kvorum_command::key_slot_of(row, args) {
             Ok(key_slot) => key_slot,
-            Err(_) => Some(target_of(row, args, self.shared)?.key_slot),
+            Err(_) => Some(target_of(row, args, &self.shared.local)?.key_slot),
         };
         let bytes = Queued::bytes_of(args);
         if bytes > kvorum_command::op::ARGUMENT_BYTES_MAX {

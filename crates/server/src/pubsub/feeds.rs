@@ -4,7 +4,6 @@
 //! feed from a leader's node ends, lags or starts again.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_command::SubscriptionKind;
@@ -16,8 +15,8 @@ use tokio::time::Instant;
 
 use crate::pubsub::messages::Burst;
 use crate::state::{
-    CountCursor, FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind,
-    Relay, Shared,
+    CountCursor, FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Messaging, Probe, RECORD_BYTES,
+    RecordKind, Relay,
 };
 
 /// How often an idle feed between two proxies gets an update. There is one for each pair, and servers carry them all.
@@ -26,8 +25,8 @@ const RELAYED_INTERVAL_US: u64 = 450_000;
 /// silent feed for longer.
 const RELAYED_INTERVAL_US_MAX: u64 = 4_000_000;
 
-pub struct Feeds {
-    shared: Arc<Shared>,
+pub struct Feeds<'a> {
+    messaging: &'a Messaging<'a>,
     /// The peers that have a link.
     peers: SortedMap<NodeId, Peer>,
     last_id: u64,
@@ -58,27 +57,34 @@ struct Feed {
     sent: Probe,
 }
 
-impl Feeds {
-    pub fn new(shared: Arc<Shared>) -> Self {
+impl<'a> Feeds<'a> {
+    pub fn new(messaging: &'a Messaging<'a>) -> Self {
         // Random, so that a peer cannot take a feed of this process for a feed from before a restart.
         let last_id = NodeId::random().0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        Self { shared, peers: SortedMap::new(), last_id, ticket: 0, leaders: SortedMap::new(), started: Instant::now() }
+        Self {
+            messaging,
+            peers: SortedMap::new(),
+            last_id,
+            ticket: 0,
+            leaders: SortedMap::new(),
+            started: Instant::now(),
+        }
     }
 
     /// Sends each reachable peer an update, on a new feed if it has none.
     pub fn send_updates(&mut self, reachable: &BTreeSet<NodeId>) {
-        let (shared, now_us) = (self.shared.clone(), self.now_us());
+        let (messaging, now_us) = (self.messaging, self.now_us());
         // § The ticket first: whatever was changed before it was drawn is then in this update.
-        let ticket = shared.relay.last_ticket();
+        let ticket = messaging.relay.last_ticket();
         self.follow_leaders();
         self.follow_links(reachable, now_us);
-        let tracking = shared.relay.has_starting_trackers() || shared.tracker.is_in_use();
-        let interests = Interests { tracking, monitors: shared.monitors.has_clients() };
-        let mut outbox = shared.relay.take_outbox();
-        if shared.pubsub.take_changed_counts(counts_into(&mut outbox.for_all)) {
+        let tracking = messaging.relay.has_starting_trackers() || messaging.tracker.is_in_use();
+        let interests = Interests { tracking, monitors: messaging.monitors.has_clients() };
+        let mut outbox = messaging.relay.take_outbox();
+        if messaging.subscriptions.take_changed_counts(counts_into(&mut outbox.for_all)) {
             self.ticket = ticket;
         } else {
-            shared.relay.wake.notify_one();
+            messaging.relay.wake.notify_one();
         }
         for (node, peer) in &mut self.peers {
             let feed = peer.feed.as_mut().expect("follow_links has opened it");
@@ -91,12 +97,12 @@ impl Feeds {
                 feed.cursor = Some(CountCursor::default());
             }
             if let Some(cursor) = feed.cursor.take_if(|_| feed.echo.sent_us >= feed.page_sent_us) {
-                feed.cursor = shared.pubsub.list_counts(&cursor, counts_into(&mut items));
+                feed.cursor = messaging.subscriptions.list_counts(&cursor, counts_into(&mut items));
                 feed.page_sent_us = now_us;
             }
             let ticket = if feed.cursor.is_some() { 0 } else { self.ticket };
             let probe = Probe { ticket, sent_us: now_us, interests };
-            if shared.replication.peers.is_relayed(*node)
+            if messaging.local.replication.peers.is_relayed(*node)
                 && items.is_empty()
                 && outbox.for_all.is_empty()
                 && feed.can_skip(probe, peer.echoed_us)
@@ -107,33 +113,33 @@ impl Feeds {
             FeedItem::Probe(probe).append_to(&mut items);
             feed.update_count += 1;
             let header = FeedHeader { kind: RecordKind::Update, feed: feed.id, number: feed.update_count };
-            if !header.send(*node, &[&outbox.for_all, &items], &shared.replication) {
+            if !header.send(*node, &[&outbox.for_all, &items], &messaging.local.replication) {
                 peer.feed = None;
             }
         }
         // These nodes have no link.
-        outbox.redirected.keys().for_each(|node| shared.tracker.break_redirects(*node, None));
+        outbox.redirected.keys().for_each(|node| messaging.tracker.break_redirects(*node, None));
         self.publish_progress();
     }
 
     /// Delivers a peer's report to this node's clients. A refusal or a gap ends the feed.
     pub async fn receive(&mut self, FeedRecord { from, header, items }: FeedRecord<'_>, burst: &mut Burst) {
-        let shared = self.shared.clone();
+        let messaging = self.messaging;
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(feed) = peer.feed.as_mut().filter(|feed| feed.id == header.feed) else { return };
         if header.kind == RecordKind::Refusal || header.number != feed.report_count + 1 {
             tracing::info!(peer = %from, "records of a feed were lost: opening a new feed");
             peer.feed = None;
-            return self.send_updates(&shared.replication.peers.reachable_with_proxies());
+            return self.send_updates(&messaging.local.replication.peers.reachable_with_proxies());
         }
         let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
         for item in items {
             match item {
                 FeedItem::Probe(echo) => (feed.echo, peer.echoed_us) = (echo, echo.sent_us),
-                FeedItem::Found(id) => drop(shared.relay.targets.lock().insert(id, from)),
+                FeedItem::Found(id) => drop(messaging.relay.targets.lock().insert(id, from)),
                 FeedItem::Gone(id) => {
-                    shared.relay.targets.lock().remove(&id);
-                    shared.tracker.break_redirects(from, Some(id));
+                    messaging.relay.targets.lock().remove(&id);
+                    messaging.tracker.break_redirects(from, Some(id));
                 }
                 FeedItem::Read { client, key } => {
                     observations.push(Observation::Read { client, keys: vec![Bytes::copy_from_slice(key)] });
@@ -145,20 +151,20 @@ impl Feeds {
                 }
                 FeedItem::Interrupted => observations.push(Observation::Interrupted),
                 FeedItem::Notification { channel, message } => {
-                    shared.pubsub.publish_here(channel, message);
-                    burst.count(channel, &shared).await;
+                    messaging.subscriptions.publish_here(channel, message);
+                    burst.count(channel, &messaging).await;
                 }
-                FeedItem::MonitorLine(line) => shared.monitors.show_here(line),
+                FeedItem::MonitorLine(line) => messaging.monitors.show_here(line),
                 FeedItem::Recount => feed.owes_recount = true,
                 FeedItem::Count { .. } | FeedItem::Find(_) | FeedItem::Invalidate { .. } => (),
             }
         }
         if !observations.is_empty() {
-            shared.tracker.observe(observations);
+            messaging.tracker.observe(observations);
         }
         feed.report_count = header.number;
         if feed.cursor.is_some() && feed.echo.sent_us >= feed.page_sent_us {
-            shared.relay.wake.notify_one();
+            messaging.relay.wake.notify_one();
         }
         // A proxy leads nothing, so only its tickets are waited for.
         if !from.is_proxy() || feed.echo.ticket != ticket_before {
@@ -168,25 +174,26 @@ impl Feeds {
 
     /// § A leader that is paused reports nothing, not even that its lease has ended.
     fn follow_leaders(&mut self) {
-        let (hints, topology) = (self.shared.replication.routes.hints(), self.shared.replication.replicas.topology());
+        let (hints, topology) =
+            (self.messaging.local.replication.routes.hints(), self.messaging.local.replication.replicas.topology());
         let leaders = topology.groups().keys().filter_map(|group| Some((*group, hints.leader(*group)?))).collect();
         if self.leaders != leaders {
             self.leaders = leaders;
-            self.shared.tracker.observe(vec![Observation::Interrupted]);
+            self.messaging.tracker.observe(vec![Observation::Interrupted]);
         }
     }
 
     fn follow_links(&mut self, reachable: &BTreeSet<NodeId>, now_us: u64) {
-        let shared = &self.shared;
+        let messaging = self.messaging;
         for &lost in self.peers.keys().filter(|node| !reachable.contains(node)) {
-            shared.relay.targets.lock().retain(|_, node| *node != lost);
-            shared.tracker.break_redirects(lost, None);
+            messaging.relay.targets.lock().retain(|_, node| *node != lost);
+            messaging.tracker.break_redirects(lost, None);
         }
         self.peers.retain(|node, _| reachable.contains(node));
-        for node in reachable.iter().filter(|node| **node != shared.replication.replicas.node()) {
+        for node in reachable.iter().filter(|node| **node != messaging.local.replication.replicas.node()) {
             self.peers.entry(*node).or_insert(Peer { echoed_us: now_us, feed: None }).feed.get_or_insert_with(|| {
                 // § Redirected invalidations may have been lost with the last feed.
-                shared.tracker.invalidate_redirected_to(*node);
+                messaging.tracker.invalidate_redirected_to(*node);
                 self.last_id = self.last_id.wrapping_add(1);
                 let (echo, cursor) = (Probe::default(), Some(CountCursor::default()));
                 Feed {
@@ -205,7 +212,7 @@ impl Feeds {
 
     /// Tells the connections that wait how far the peers are, and the tracker of leaders whose reports stop or resume.
     fn publish_progress(&self) {
-        let (relay, now_us) = (&self.shared.relay, self.now_us());
+        let (relay, now_us) = (&self.messaging.relay, self.now_us());
         let within = |lag_max: std::time::Duration| {
             let is_prompt = move |peer: &Peer| u128::from(now_us.saturating_sub(peer.echoed_us)) < lag_max.as_micros();
             self.peers
@@ -213,7 +220,7 @@ impl Feeds {
                 .filter_map(move |(node, peer)| Some((*node, peer.feed.as_ref().filter(|_| is_prompt(peer))?)))
         };
         let progress: SortedMap<_, _> =
-            within(self.shared.feed_lag_max()).map(|(node, feed)| (node, feed.progress())).collect();
+            within(self.messaging.feed_lag_max()).map(|(node, feed)| (node, feed.progress())).collect();
         let tracked_feed = |all: &SortedMap<NodeId, FeedProgress>, node| {
             all.get(&node).filter(|known| known.is_tracked).map(|known| known.mark.feed)
         };
@@ -224,7 +231,7 @@ impl Feeds {
         // § In this order. A read is then either followed by this invalidation, or finds the new progress.
         relay.progress.send_replace(progress);
         if is_interrupted {
-            self.shared.tracker.observe(vec![Observation::Interrupted]);
+            self.messaging.tracker.observe(vec![Observation::Interrupted]);
         }
         let ticket = within(Relay::WAIT_MAX).map(|(_, feed)| feed.echo.ticket).fold(self.ticket, u64::min);
         relay.echoed.send_if_modified(|echoed| std::mem::replace(echoed, ticket.max(*echoed)) < ticket);

@@ -12,7 +12,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::PUBLISHED_BYTES_MAX;
 
 use crate::pubsub::shards::ReplicaNodes;
-use crate::state::{MessageId, NAME_BYTES_MAX, Shared};
+use crate::state::{MessageId, Messaging, NAME_BYTES_MAX};
 
 /// The largest message.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -33,32 +33,39 @@ pub struct Burst {
 /// Publishes a message, and returns the number of its receivers on this node. After an error nobody has got it.
 ///
 /// § The caller must wait until the writes that precede the message on its connection have committed.
-pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
-    publish_as(None, shared, kind, channel, message)
+pub fn publish(
+    messaging: &Messaging<'_>,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+) -> Result<usize, PubsubError> {
+    publish_as(None, messaging, kind, channel, message)
 }
 
 /// The same for a message that may have an id. Each node delivers the first message with that id only.
 pub fn publish_as(
     id: Option<MessageId>,
-    shared: &Shared,
+    messaging: &Messaging<'_>,
     kind: ChannelKind,
     channel: &[u8],
     message: &[u8],
 ) -> Result<usize, PubsubError> {
     check_message(channel, message)?;
-    let count = if shared.seen_messages.admit(id) { shared.pubsub.deliver(kind, channel, message)? } else { 0 };
+    let count =
+        if messaging.seen_messages.admit(id) { messaging.subscriptions.deliver(kind, channel, message)? } else { 0 };
     let [tag, id]: [&[u8]; 2] = id.as_ref().map_or([&[], &[]], |id| [&[WITH_ID], &id.0]);
-    shared.pubsub.metrics.messages_published.increment(1);
+    messaging.subscriptions.metrics.messages_published.increment(1);
     let length = (channel.len() as u32).to_le_bytes();
     match kind {
         ChannelKind::Plain => {
-            shared.replication.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
+            messaging.local.replication.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
         }
         ChannelKind::Shard => {
-            let nodes = ReplicaNodes::of(KeySlot::of_key(channel), shared);
-            let plain_nodes = shared.remote_listeners.origins();
-            let is_for = |node| !shared.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
-            shared.replication.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
+            let nodes = ReplicaNodes::of(KeySlot::of_key(channel), messaging.local);
+            let plain_nodes = messaging.remote_listeners.origins();
+            let is_for =
+                |node| !messaging.local.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
+            messaging.local.replication.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
         }
     }
     Ok(count)
@@ -77,9 +84,9 @@ pub fn check_message(channel: &[u8], message: &[u8]) -> Result<(), PubsubError> 
 
 impl Burst {
     /// Counts one message, and lets other tasks run if the burst is long enough.
-    pub async fn count(&mut self, channel: &[u8], shared: &Shared) {
+    pub async fn count(&mut self, channel: &[u8], messaging: &Messaging<'_>) {
         self.message_count += 1;
-        if self.message_count * RELAY_BURST_DIVISOR > shared.pubsub.burst_max(channel.len()) {
+        if self.message_count * RELAY_BURST_DIVISOR > messaging.subscriptions.burst_max(channel.len()) {
             self.message_count = 0;
             tokio::task::yield_now().await;
         }

@@ -16,8 +16,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::until_tick;
 use kvorum_topology::{GroupId, NodeId, Topology};
 
-use crate::leader::moved;
-use crate::state::{Client, Shared};
+use crate::state::{Client, LocalNode, Messaging, moved};
 
 /// Subscriptions are also checked this often, for one that was made just as its slot left.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,9 +38,9 @@ pub struct ReplicaNodes {
 }
 
 impl ReplicaNodes {
-    pub fn of(key_slot: KeySlot, shared: &Shared) -> Self {
-        let topology = shared.replication.replicas.topology();
-        let serving = match shared.replication.routes.route(key_slot) {
+    pub fn of(key_slot: KeySlot, local: &LocalNode) -> Self {
+        let topology = local.replication.replicas.topology();
+        let serving = match local.replication.routes.route(key_slot) {
             Route::Local(group) => Some(group.id()),
             Route::Moved(_) | Route::Park | Route::Down => None,
         };
@@ -58,24 +57,24 @@ pub fn route_shard_command(
     row: &Row,
     command: NodeCommand,
     args: &Args<'_>,
-    shared: &Shared,
+    local: &LocalNode,
     client: &Client,
 ) -> ShardRoute {
-    if !shared.config.cluster_enabled {
+    if !local.config.cluster_enabled {
         return ShardRoute::Here;
     }
     let key_slot = match kvorum_command::key_slot_of(row, args) {
         Ok(Some(key_slot)) => key_slot,
         Ok(None) => return ShardRoute::Here,
-        Err(WireError::CrossSlot) if shared.has_single_group() => KeySlot::of_key(&args[1]),
+        Err(WireError::CrossSlot) if local.has_single_group() => KeySlot::of_key(&args[1]),
         Err(error) => return ShardRoute::Refused(error),
     };
     let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
         || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
-    if is_for_replicas && ReplicaNodes::of(key_slot, shared).contains(shared.replication.replicas.node()) {
+    if is_for_replicas && ReplicaNodes::of(key_slot, local).contains(local.replication.replicas.node()) {
         return ShardRoute::Here;
     }
-    match shared.replication.routes.route(key_slot) {
+    match local.replication.routes.route(key_slot) {
         Route::Local(_) => ShardRoute::Here,
         Route::Moved(address) => ShardRoute::Refused(moved(key_slot, &address)),
         Route::Park => ShardRoute::Park(key_slot),
@@ -84,15 +83,17 @@ pub fn route_shard_command(
 }
 
 /// Ends the subscriptions to shard channels whose messages no longer come to this node. Runs until aborted.
-pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
-    if !shared.config.cluster_enabled {
+pub async fn end_moved_subscriptions(messaging: &Messaging<'_>) {
+    if !messaging.local.config.cluster_enabled {
         return std::future::pending().await;
     }
-    let mut changes = shared.replication.routes.changes();
+    let mut changes = messaging.local.replication.routes.changes();
     while !matches!(tokio::time::timeout(until_tick(CHECK_INTERVAL), changes.changed()).await, Ok(Err(_))) {
-        for slot in shared.pubsub.subscribed_slots() {
-            if !ReplicaNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.replicas.node()) {
-                shared.pubsub.unsubscribe_slot(slot);
+        for slot in messaging.subscriptions.subscribed_slots() {
+            if !ReplicaNodes::of(slot.key_slot_bounds().0, messaging.local)
+                .contains(messaging.local.replication.replicas.node())
+            {
+                messaging.subscriptions.unsubscribe_slot(slot);
                 tokio::task::yield_now().await;
             }
         }

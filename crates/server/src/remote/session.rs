@@ -31,7 +31,7 @@ use crate::leader::{
     seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::per_group::answer_for_group;
-use crate::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use};
+use crate::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use, node_of_client};
 
 /// The unannounced calls of all origins may take this part of the working room.
 const UNANNOUNCED_PART: u64 = 16;
@@ -71,7 +71,7 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
     shared.clients.add_stand_in(&session.client);
     let counted = Counted(&shared, session.client.clone());
-    let origin = shared.node_of_client(id);
+    let origin = node_of_client(id, &shared.local);
     let mut remote = RemoteSession {
         shared: &shared,
         channel,
@@ -103,7 +103,9 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         if !is_announcement && remote.grant.is_held() {
             remote.grant.finish(0);
         }
-        remote.session.sampler.end_pipeline(&shared);
+        if let Some(times) = remote.session.sampler.end_pipeline() {
+            shared.note_write_stages(times);
+        }
         remote.session.client.account.set(Buffer::Requests, 0);
         if let Some(outgoing) = remote.outgoing.take()
             && Box::pin(outgoing.serve(&mut remote.channel, &mut remote.session)).await.is_none()
@@ -177,7 +179,7 @@ impl RemoteSession<'_> {
             }
             Call::Inquire(ticket) => Box::pin(self.inquire(*ticket)).await,
             Call::Backup => {
-                Box::pin(serve_part(&mut self.channel, self.shared)).await;
+                Box::pin(serve_part(&mut self.channel, &self.shared.local)).await;
                 return None;
             }
             // The command has ended by itself meanwhile.
@@ -290,7 +292,7 @@ impl RemoteSession<'_> {
         }
         let outcome = match requests {
             Err(WatchLost) => Attempt::Done(vec![answer_with(session, Reply::null_array)]),
-            Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, shared).await {
+            Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, &shared.local).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
                     let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.replication.routes.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
@@ -312,8 +314,10 @@ impl RemoteSession<'_> {
     }
 
     async fn ask_group(&mut self, group: GroupId, args: &Args<'_>) -> Responded {
-        let Route::Local(group) = route_group_after_long_work(group, self.shared).await else { return not_done() };
-        match answer_for_group(self.shared, &mut self.session, &group, args).await {
+        let Route::Local(group) = route_group_after_long_work(group, &self.shared.local).await else {
+            return not_done();
+        };
+        match answer_for_group(&self.shared.executor(), &mut self.session, &group, args).await {
             Attempt::Done(reply) => self.replied(reply),
             Attempt::NotDone => not_done(),
             Attempt::Unknown => (BytesMut::new(), Response::Unknown),
@@ -321,7 +325,9 @@ impl RemoteSession<'_> {
     }
 
     async fn floor(&mut self, group: GroupId) -> Responded {
-        let Route::Local(group) = route_group_after_long_work(group, self.shared).await else { return not_done() };
+        let Route::Local(group) = route_group_after_long_work(group, &self.shared.local).await else {
+            return not_done();
+        };
         match group.floor() {
             None if group.takes_tickets() => not_done(),
             floor => (BytesMut::new(), Response::Floor(floor)),
@@ -329,7 +335,7 @@ impl RemoteSession<'_> {
     }
 
     async fn inquire(&mut self, ticket: CallTicket) -> Responded {
-        let found = postcard::to_stdvec(&inquire_here(ticket, self.shared).await).expect("plain data encodes");
+        let found = postcard::to_stdvec(&inquire_here(ticket, &self.shared.local).await).expect("plain data encodes");
         self.replied(Bytes::from(found).into())
     }
 
@@ -342,7 +348,7 @@ impl RemoteSession<'_> {
             Err(error) => return self.refused(&error),
         };
         let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
-        match route_after_long_work(KeySlot::of_key(&keys[0]), self.shared).await {
+        match route_after_long_work(KeySlot::of_key(&keys[0]), &self.shared.local).await {
             Route::Local(group) if commands::watch_here(&group, &keys, &mut self.session).await => {
                 self.replied(BytesMut::new())
             }
@@ -359,18 +365,21 @@ impl RemoteSession<'_> {
     async fn block(&mut self, args: &Args<'_>) -> Responded {
         let (shared, Session { database, protocol, .. }) = (self.shared, &self.session);
         let target = table::resolve(args).ok().filter(|row| row.has(Flag::Blocking));
-        let target = match target.map(|row| target_of(row, args, shared)) {
+        let target = match target.map(|row| target_of(row, args, &shared.local)) {
             Some(Ok(target)) => target,
             Some(Err(error)) => return self.refused(&error),
             None => return not_done(),
         };
         let patience = Patience::new(target.row, args);
-        let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };
+        let Route::Local(group) = route_after_long_work(target.key_slot, &shared.local).await else {
+            return not_done();
+        };
         let mut request =
             BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
         let mut is_unwatched = false;
         let gone = withdrawn(&mut self.channel, || is_unwatched = true);
-        let begun = Waiter::begin_here(&group, &mut request, patience, shared, &mut self.session, gone).await;
+        let begun =
+            Waiter::begin_here(&group, &mut request, patience, &shared.executor(), &mut self.session, gone).await;
         if is_unwatched {
             self.session.watched = None;
         }
@@ -394,6 +403,7 @@ impl RemoteSession<'_> {
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
     async fn wait(&mut self, mut waiter: Waiter<'_>, group: &Group) -> Attempt<Waited> {
         let (shared, mut changes) = (self.shared, self.shared.replication.routes.changes());
+        let forwarder = shared.forwarder();
         let mut raised = Instant::now();
         let ending = loop {
             // Without this, a long wait would outlast the replicas' proof that it has taken nothing.
@@ -404,18 +414,18 @@ impl RemoteSession<'_> {
                 self.respond((BytesMut::new(), Response::StillWaiting { index }));
                 raised = Instant::now();
             }
-            if !waiter.is_home(shared) {
-                break waiter.withdraw(shared).await;
+            if !waiter.is_home(&shared.local) {
+                break waiter.withdraw(&forwarder).await;
             }
             tokio::select! {
                 biased;
-                ending = waiter.ending(shared) => break ending,
-                () = withdrawn(&mut self.channel, || self.session.watched = None) => break waiter.withdraw(shared).await,
+                ending = waiter.ending(&forwarder) => break ending,
+                () = withdrawn(&mut self.channel, || self.session.watched = None) => break waiter.withdraw(&forwarder).await,
                 Ok(()) = changes.changed() => (),
                 () = tokio::time::sleep(QUORUM_CHECK_INTERVAL) => (),
             }
         };
-        waiter.finish(ending, shared, &mut self.session).await
+        waiter.finish(ending, &shared.executor(), &mut self.session).await
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::client::Flow;
 use crate::sentinel::session::Session;
 use crate::sentinel::view::View;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// Enough for a HELLO with the longest password.
 const REQUEST_BYTES_MAX: usize = 20 << 10;
@@ -29,10 +29,10 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a client is given to read its last reply.
 const FAREWELL_TIME_MAX: Duration = Duration::from_secs(1);
 
-pub async fn serve(socket: std::net::TcpStream, id: i64, shared: Arc<Shared>, views: watch::Receiver<Option<View>>) {
+pub async fn serve(socket: std::net::TcpStream, id: i64, local: Arc<LocalNode>, views: watch::Receiver<Option<View>>) {
     let served = async {
-        let mut stream = shared.tls().accept(TcpStream::from_std(socket)?).await?;
-        converse(&mut stream, id, &shared, views).await?;
+        let mut stream = local.tls().accept(TcpStream::from_std(socket)?).await?;
+        converse(&mut stream, id, &local, views).await?;
         // Closing a socket with an unread request resets it, which may discard the last reply.
         let farewell = async {
             stream.shutdown().await?;
@@ -48,14 +48,14 @@ pub async fn serve(socket: std::net::TcpStream, id: i64, shared: Arc<Shared>, vi
 async fn converse(
     stream: &mut Stream,
     id: i64,
-    shared: &Shared,
+    local: &LocalNode,
     mut views: watch::Receiver<Option<View>>,
 ) -> io::Result<()> {
     let reached = stream.socket().local_addr()?.ip().to_canonical();
     // Behind a port mapping, an announced loopback address is right and the socket's address is not.
-    let adapt = |view: View| if shared.config.announce_host.is_some() { view } else { view.reached_at(reached) };
+    let adapt = |view: View| if local.config.announce_host.is_some() { view } else { view.reached_at(reached) };
     let Some(view) = views.borrow_and_update().clone() else { return Ok(()) };
-    let (mut session, mut reply) = (Session::new(id, shared, adapt(view)), Reply::default());
+    let (mut session, mut reply) = (Session::new(id, local, adapt(view)), Reply::default());
     let limits = ReadLimits { request_bytes_max: REQUEST_BYTES_MAX, requests_max: 1, ..ReadLimits::default() };
     let (mut reader, mut buffer) = (RequestReader::new(limits), BytesMut::new());
     // The limit above is as strict as the data port's limit before AUTH.

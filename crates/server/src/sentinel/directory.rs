@@ -10,7 +10,7 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::NodeId;
 
 use crate::commands::{Question, ask_within};
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 /// The view is not updated during this wait. A peer that answers too late is asked again.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -28,18 +28,17 @@ struct Answer {
 }
 
 impl Directory {
-    pub async fn refresh(&mut self, shared: &Shared) {
+    pub async fn refresh(&mut self, local: &LocalNode) {
         let (topology, responsive) =
-            (shared.replication.replicas.topology(), shared.replication.peers.responsive_peers());
+            (local.replication.replicas.topology(), local.replication.peers.responsive_peers());
         self.0.retain(|node, _| topology.node(*node).is_some());
-        let mut peers = shared.replication.peers.states();
+        let mut peers = local.replication.peers.states();
         for peer in &peers {
             self.0.entry(peer.node).and_modify(|answer| answer.is_current &= answer.connects == peer.connects);
         }
         peers.retain(|peer| responsive.contains(&peer.node) && !self.is_current(peer.node));
-        let question = Question::SentinelPort { name: shared.config.sentinel_name.clone() };
-        let answers =
-            join_all(peers.iter().map(|peer| ask_within(shared, peer.node, &question, ANSWER_WAIT_MAX))).await;
+        let question = Question::SentinelPort { name: local.config.sentinel_name.clone() };
+        let answers = join_all(peers.iter().map(|peer| ask_within(local, peer.node, &question, ANSWER_WAIT_MAX))).await;
         for (peer, answer) in peers.iter().zip(answers) {
             self.0.extend(answer.map(|port| (peer.node, Answer { port, connects: peer.connects, is_current: true })));
         }

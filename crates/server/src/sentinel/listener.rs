@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use crate::commands::PROTECTED_MODE_TEXT;
 use crate::net::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
 use crate::sentinel::{connection, monitor};
-use crate::state::Shared;
+use crate::state::{Access, Shared};
 
 pub struct SentinelListener {
     /// Empty if the port is off.
@@ -49,10 +49,11 @@ impl SentinelListener {
         let (mut connections, mut others) = (JoinSet::new(), JoinSet::new());
         let refusals = Arc::new(Semaphore::new(REFUSAL_COUNT_MAX));
         if self.shared.config.is_proxy {
-            sender.send_replace(Some(monitor::proxy_view(&self.shared)));
-            others.start(monitor::keep_proxy_view(self.shared.clone(), sender));
+            sender.send_replace(Some(monitor::proxy_view(&self.shared.local)));
+            others.start(monitor::keep_proxy_view(self.shared.local.clone(), sender));
         } else {
-            others.start(monitor::keep_view(self.shared.clone(), sender));
+            let shared = self.shared.clone();
+            others.start(async move { monitor::keep_view(&shared.local, &shared.clients, sender).await });
         }
         for (id, runtime) in (1..).zip(self.runtimes.iter().cycle()) {
             // The first socket that is ready wins, so the sockets take turns at being first.
@@ -70,13 +71,16 @@ impl SentinelListener {
                 }
             };
             while connections.try_join_next().or_else(|| others.try_join_next()).is_some() {}
-            if let Some(error) = refusal(client.ip(), connections.len(), &self.shared) {
+            if let Some(error) = refusal(client.ip(), connections.len(), &self.shared.access()) {
                 if let Ok(place) = refusals.clone().try_acquire_owned() {
-                    others.start_on(refuse(socket, format!("-{error}\r\n"), self.shared.tls().clone(), place), runtime);
+                    others.start_on(
+                        refuse(socket, format!("-{error}\r\n"), self.shared.local.tls().clone(), place),
+                        runtime,
+                    );
                 }
             } else {
                 tune(&SockRef::from(&socket), self.shared.parameters.tunables().tcp_keepalive_s);
-                connections.start_on(connection::serve(socket, id, self.shared.clone(), views.clone()), runtime);
+                connections.start_on(connection::serve(socket, id, self.shared.local.clone(), views.clone()), runtime);
             }
         }
         connections.shutdown().await;
@@ -85,12 +89,12 @@ impl SentinelListener {
 }
 
 /// The error for a client that is not admitted.
-fn refusal(client: IpAddr, connection_count: usize, shared: &Shared) -> Option<String> {
+fn refusal(client: IpAddr, connection_count: usize, access: &Access<'_>) -> Option<String> {
     // The data port's password lifts protected mode here too, because most clients send no password to a Sentinel.
-    let has_password = shared.config.sentinel_password().is_some() || shared.has_password();
-    if !has_password && !shared.is_open_to(client) {
+    let has_password = access.local.config.sentinel_password().is_some() || access.has_password();
+    if !has_password && !access.is_open_to(client) {
         Some(PROTECTED_MODE_TEXT.to_owned())
-    } else if connection_count >= shared.parameters.tunables().maxclients {
+    } else if connection_count >= access.local.parameters.tunables().maxclients {
         NodeMetrics::limit_reached("sentinel-clients").increment(1);
         Some(SentinelError::MaxClients.to_string())
     } else {

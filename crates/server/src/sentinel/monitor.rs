@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::sentinel::directory::Directory;
 use crate::sentinel::isolation::{GroupNodes, is_cut_off};
 use crate::sentinel::view::{Instance, View};
-use crate::state::{Shared, Signal};
+use crate::state::{Clients, LocalNode, Signal};
 
 /// A peer's silence causes no event, so it has to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,50 +30,50 @@ const SILENT_AFTER_TIMEOUTS: u32 = 2;
 const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 
 /// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.
-pub fn proxy_view(shared: &Shared) -> View {
-    let HostPort { host, port } = shared.config.announce();
-    let master = Instance { node: shared.replication.replicas.node(), address: Address { host, port }, is_up: true };
-    View { role: role(shared), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new() }
+pub fn proxy_view(local: &LocalNode) -> View {
+    let HostPort { host, port } = local.config.announce();
+    let master = Instance { node: local.replication.replicas.node(), address: Address { host, port }, is_up: true };
+    View { role: role(local), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new() }
 }
 
 /// Runs on a proxy until aborted.
-pub async fn keep_proxy_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) {
-    let mut topologies = shared.replication.replicas.newest_topologies();
+pub async fn keep_proxy_view(local: Arc<LocalNode>, views: watch::Sender<Option<View>>) {
+    let mut topologies = local.replication.replicas.newest_topologies();
     loop {
-        let view = Some(proxy_view(&shared));
+        let view = Some(proxy_view(&local));
         if *views.borrow() != view {
             views.send_replace(view);
         }
-        // The sender lives as long as `shared`.
+        // The sender lives as long as `local`.
         let _ = topologies.changed().await;
     }
 }
 
 /// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
-pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) {
-    let (replication, timeout) = (&shared.replication, shared.config.election_timeout_max());
+pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sender<Option<View>>) {
+    let (replication, timeout) = (&local.replication, local.config.election_timeout_max());
     let (mut changes, mut directory) = (replication.routes.changes(), Directory::default());
     let (mut cut_off_since, mut may_have_clients) = (None, false);
     loop {
         let reached =
             replication.peers.responsive_peers().into_iter().chain([replication.replicas.node()]).collect_tree();
-        directory.refresh(&shared).await;
+        directory.refresh(&local).await;
         cut_off_since = is_cut_off(&groups(replication), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
         may_have_clients |= cut_off_since.is_none();
         let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
-        let view = current_view(&shared, &directory, &reached).filter(|_| answers);
+        let view = current_view(&local, &directory, &reached).filter(|_| answers);
         if *views.borrow() != view {
             views.send_replace(view);
         }
         // Many clients ask a Sentinel only when they reconnect. This happens once, so that operators can still connect.
         if may_have_clients && has_lasted(CLOSE_AFTER_TIMEOUTS) {
-            let clients = shared.clients.count();
+            let count = clients.count();
             tracing::warn!(
-                clients,
+                clients = count,
                 "this node is cut off, and disconnects its clients so that they ask another Sentinel"
             );
-            shared.clients.send_all(Signal::Kill);
+            clients.send_all(Signal::Kill);
             may_have_clients = false;
         }
         let _ = tokio::time::timeout(until_tick(POLL_INTERVAL), changes.changed()).await;
@@ -90,8 +90,8 @@ fn groups(replication: &Replication) -> Vec<GroupNodes> {
 }
 
 /// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
-fn current_view(shared: &Shared, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
-    let replication = &shared.replication;
+fn current_view(local: &LocalNode, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
+    let replication = &local.replication;
     let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
     let sentinel = |(node, port)| {
         let address = Address { host: topology.node(node)?.host.clone(), port };
@@ -106,16 +106,16 @@ fn current_view(shared: &Shared, directory: &Directory, reached: &BTreeSet<NodeI
     let others = sentinels.iter().map(|other| (other.node, other.is_up));
     let nodes = [(replication.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
     let epoch = leader.map_or(0, |leader| leader.term);
-    Some(View { role: role(shared), master: instance((node, true))?, nodes, epoch, sentinels })
+    Some(View { role: role(local), master: instance((node, true))?, nodes, epoch, sentinels })
 }
 
 /// The role that clients are told.
-fn role(shared: &Shared) -> RoleName {
-    let topology = shared.replication.replicas.newest_topology();
+fn role(local: &LocalNode) -> RoleName {
+    let topology = local.replication.replicas.newest_topology();
     match topology.pairing().role {
-        _ if shared.config.sentinel_standby_as_master => RoleName::Primary,
+        _ if local.config.sentinel_standby_as_master => RoleName::Primary,
         // The cluster is being founded as a standby.
-        Role::Primary if topology.pairing().version == 0 && !shared.config.standby_of.0.is_empty() => RoleName::Standby,
+        Role::Primary if topology.pairing().version == 0 && !local.config.standby_of.0.is_empty() => RoleName::Standby,
         Role::Primary => RoleName::Primary,
         Role::Sealed(_) => RoleName::Sealed,
         Role::Standby(_) => RoleName::Standby,

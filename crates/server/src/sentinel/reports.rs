@@ -5,7 +5,7 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
 
 use crate::sentinel::view::{Instance, View};
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 const HELP: &[&str] = &[
     "SENTINEL has these subcommands:",
@@ -18,8 +18,8 @@ const HELP: &[&str] = &[
     "MYID: the id of this node.",
 ];
 
-pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
-    let name = &shared.config.sentinel_name;
+pub fn sentinel(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Reply) {
+    let name = &local.config.sentinel_name;
     let is_known = args.get(2) == Some(name.as_bytes());
     match (args[1].to_ascii_lowercase().as_slice(), args.len()) {
         (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) if !is_known || !view.names_master() => {
@@ -58,7 +58,7 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
             let count = 1 + view.sentinels.iter().filter(|other| other.is_up).count();
             reply.simple(&format!("OK {count} usable Sentinels"));
         }
-        (b"myid", 2) => reply.bulk(shared.replication.replicas.node().to_string().as_bytes()),
+        (b"myid", 2) => reply.bulk(local.replication.replicas.node().to_string().as_bytes()),
         (b"help", 2) => {
             reply.array(HELP.len());
             HELP.iter().for_each(|line| reply.simple(line));
@@ -70,24 +70,24 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
     }
 }
 
-pub fn role(shared: &Shared, reply: &mut Reply) {
+pub fn role(local: &LocalNode, reply: &mut Reply) {
     reply.array(2);
     reply.bulk(b"sentinel");
     reply.array(1);
-    reply.bulk(shared.config.sentinel_name.as_bytes());
+    reply.bulk(local.config.sentinel_name.as_bytes());
 }
 
-pub fn info(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
+pub fn info(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Reply) {
     let server = format!(
         "redis_version:{}\r\nredis_mode:sentinel\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
-        shared.redis_version(),
-        shared.run_id,
-        shared.config.sentinel_port,
-        Boottime::now().saturating_since(shared.started.0).as_secs()
+        local.redis_version(),
+        local.run_id,
+        local.config.sentinel_port,
+        Boottime::now().saturating_since(local.started.0).as_secs()
     );
     let mut sentinel = format!("sentinel_masters:{}\r\nsentinel_tilt:0", u8::from(view.names_master()));
     if view.names_master() {
-        let (name, address, count) = (&shared.config.sentinel_name, &view.master.address, view.sentinels.len() + 1);
+        let (name, address, count) = (&local.config.sentinel_name, &view.master.address, view.sentinels.len() + 1);
         sentinel += &format!("\r\nmaster0:name={name},status=ok,address={address},slaves=0,sentinels={count}");
     }
     let is_named = |section: &str| args.behind(1).iter().any(|word| word.eq_ignore_ascii_case(section.as_bytes()));

@@ -10,11 +10,11 @@ use crate::sentinel::reports;
 use crate::sentinel::subscriptions::Subscriptions;
 use crate::sentinel::table::{self, Verb};
 use crate::sentinel::view::View;
-use crate::state::Shared;
+use crate::state::LocalNode;
 
 pub struct Session<'a> {
     id: i64,
-    shared: &'a Shared,
+    local: &'a LocalNode,
     view: View,
     is_authenticated: bool,
     name: Vec<u8>,
@@ -22,14 +22,14 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(id: i64, shared: &'a Shared, view: View) -> Self {
-        let is_authenticated = shared.config.sentinel_password().is_none();
-        Self { id, shared, view, is_authenticated, name: Vec::new(), subscriptions: Subscriptions::default() }
+    pub fn new(id: i64, local: &'a LocalNode, view: View) -> Self {
+        let is_authenticated = local.config.sentinel_password().is_none();
+        Self { id, local, view, is_authenticated, name: Vec::new(), subscriptions: Subscriptions::default() }
     }
 
     /// Adopts a new view, and writes the events that the client has subscribed to.
     pub fn follow(&mut self, view: View, reply: &mut Reply) {
-        for event in view.events_since(&self.view, &self.shared.config.sentinel_name) {
+        for event in view.events_since(&self.view, &self.local.config.sentinel_name) {
             self.subscriptions.deliver(&event, reply);
         }
         self.view = view;
@@ -53,7 +53,7 @@ impl<'a> Session<'a> {
             Verb::Client => self.client(args, reply)?,
             Verb::Command => table::command(args, reply)?,
             Verb::Hello => self.hello(args, reply)?,
-            Verb::Info => reports::info(args, &self.view, self.shared, reply),
+            Verb::Info => reports::info(args, &self.view, self.local, reply),
             Verb::Ping if args.len() > 2 => return Err(WireError::WrongArity(row.name)),
             Verb::Ping if only_listens => {
                 reply.array(2);
@@ -66,8 +66,8 @@ impl<'a> Session<'a> {
                 reply.ok();
                 return Ok(Flow::Close);
             }
-            Verb::Role => reports::role(self.shared, reply),
-            Verb::Sentinel => reports::sentinel(args, &self.view, self.shared, reply),
+            Verb::Role => reports::role(self.local, reply),
+            Verb::Sentinel => reports::sentinel(args, &self.view, self.local, reply),
             Verb::Subscribe(kind) => self.subscriptions.add(kind, row.name, &args.behind(1), reply)?,
             Verb::Unsubscribe(kind) => self.subscriptions.remove(kind, row.name, &args.behind(1), reply),
         }
@@ -76,7 +76,7 @@ impl<'a> Session<'a> {
 
     fn auth(&mut self, args: &Args<'_>, reply: &mut Reply) -> Result<(), WireError> {
         match args.len() {
-            2 if self.shared.config.sentinel_password().is_none() => return Err(WireError::AuthWithoutPassword),
+            2 if self.local.config.sentinel_password().is_none() => return Err(WireError::AuthWithoutPassword),
             2 => self.authenticate(DEFAULT_USER, &args[1])?,
             3 => self.authenticate(&args[1], &args[2])?,
             _ => return Err(WireError::Syntax),
@@ -86,7 +86,7 @@ impl<'a> Session<'a> {
     }
 
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), WireError> {
-        if user != DEFAULT_USER || self.shared.config.sentinel_password().is_some_and(|secret| !secret.is(password)) {
+        if user != DEFAULT_USER || self.local.config.sentinel_password().is_some_and(|secret| !secret.is(password)) {
             return Err(WireError::WrongPass);
         }
         self.is_authenticated = true;
@@ -106,7 +106,7 @@ impl<'a> Session<'a> {
         }
         reply.set_protocol(hello.protocol.unwrap_or(reply.protocol()));
         reply.map(6);
-        let version = self.shared.redis_version();
+        let version = self.local.redis_version();
         ["server", "redis", "version", &version, "proto"].iter().for_each(|word| reply.bulk(word.as_bytes()));
         reply.integer(if reply.protocol() == Protocol::Resp2 { 2 } else { 3 });
         reply.bulk(b"id");

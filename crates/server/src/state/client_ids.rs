@@ -13,6 +13,8 @@
 use kvorum_runtime::clock::Timestamp;
 use kvorum_topology::{ClientTag, NodeId, Topology};
 
+use crate::state::LocalNode;
+
 const COUNTER_BITS: u32 = 37;
 const _: () = assert!(ClientTag::BITS + COUNTER_BITS == 53);
 const IDS_PER_MS: u64 = 8;
@@ -42,14 +44,24 @@ impl ClientIds {
 }
 
 /// The member that handed out the id. An id of cluster mode names no node, and is taken for one of `own`.
-pub fn node_of(id: u64, own: NodeId, topology: &Topology) -> Option<NodeId> {
+fn node_of(id: u64, own: NodeId, topology: &Topology) -> Option<NodeId> {
     let tag = ClientTag::try_from(id >> COUNTER_BITS).ok()?;
     if tag == 0 || topology.client_tag(own) == Some(tag) { Some(own) } else { topology.node_with_tag(tag) }
+}
+
+/// The node that the client with this id connected to. `None` if no member hands out such ids.
+pub fn node_of_client(id: u64, local: &LocalNode) -> Option<NodeId> {
+    let replicas = &local.replication.replicas;
+    // A new proxy can connect as soon as the newest topology lists it.
+    node_of(id, replicas.node(), &replicas.topology())
+        .or_else(|| node_of(id, replicas.node(), &replicas.newest_topology()))
 }
 
 #[cfg(test)]
 mod tests {
     use kvorum_topology::{fixture_node, fixture_topology};
+
+    use crate::state::LocalNode;
 
     use super::*;
 

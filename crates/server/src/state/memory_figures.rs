@@ -3,6 +3,8 @@
 use kvorum_runtime::ledger::{Ledger, Part};
 use kvorum_runtime::metrics::NodeMetrics;
 
+use crate::state::LocalNode;
+
 /// The limit, the capacity and the free memory are 0 on a node that knows no limit.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MemoryFigures {
@@ -14,6 +16,12 @@ pub struct MemoryFigures {
     pub others_bytes: u64,
     pub part_bytes: [u64; Part::ALL.len()],
     pub is_low: bool,
+}
+
+impl LocalNode {
+    pub fn memory_figures(&self) -> MemoryFigures {
+        MemoryFigures::of(self.replication.replicas.ledger())
+    }
 }
 
 impl MemoryFigures {

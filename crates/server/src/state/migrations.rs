@@ -12,6 +12,8 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_topology::{GroupId, Hints, Move, MoveId, NodeId, Topology};
 use parking_lot::Mutex;
 
+use crate::state::LocalNode;
+
 /// As many as Valkey keeps unless told otherwise. Those that are over go first.
 const JOB_COUNT_MAX: usize = 1000;
 /// A move that was started is shown by the topology known here within this time.
@@ -49,6 +51,13 @@ pub enum MigrationState {
     Cancelled,
     /// Moves were given up, or slots went on to other groups before anybody asked.
     Failed,
+}
+
+/// The service behind CLUSTER MIGRATESLOTS and CLUSTER MIGRATION.
+#[derive(Debug, Clone, Copy)]
+pub struct Resharding<'a> {
+    pub local: &'a LocalNode,
+    pub migrations: &'a Migrations,
 }
 
 /// Oldest first.

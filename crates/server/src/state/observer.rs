@@ -1,31 +1,23 @@
 //! What the node does with its leaders' reports: keyspace notifications, and invalidations for tracking clients.
 //! Peers in plain mode get both for their own clients.
 
-use std::sync::{Arc, Weak};
-
 use bytes::Bytes;
-use kvorum_group::{Observation, Observer};
+use kvorum_group::Observation;
 use kvorum_keyspace::{Change, EventClass};
 
-use crate::state::shared::Shared;
+use crate::state::Messaging;
 
-impl Shared {
-    /// To be called once, before clients connect.
-    pub fn observe_groups(self: &Arc<Self>) {
-        let observer: Weak<Self> = Arc::downgrade(self);
-        self.replication.replicas.set_observer(observer);
-    }
-
+impl Messaging<'_> {
     /// The channel and the message of each notification.
     fn notifications_of(&self, observations: &[Observation]) -> Vec<(Bytes, Bytes)> {
-        let (events, mut notifications) = (self.parameters.keyspace_events(), Vec::new());
+        let (events, mut notifications) = (self.local.parameters.keyspace_events(), Vec::new());
         if !events.is_on() {
             return notifications;
         }
         for observation in observations {
             let Observation::Changed { change, .. } = observation else { continue };
             let Change::Key { event, database, key } = change else {
-                self.pubsub.metrics.messages_dropped.increment(u64::from(*change == Change::Overflowed));
+                self.subscriptions.metrics.messages_dropped.increment(u64::from(*change == Change::Overflowed));
                 continue;
             };
             let Some((_, name)) = event.notification().filter(|(class, _)| events.has(letter_of(*class))) else {
@@ -41,18 +33,17 @@ impl Shared {
         }
         notifications
     }
-}
 
-impl Observer for Shared {
-    fn is_interested(&self) -> bool {
-        let has_subscribers = || self.remote_listeners.has_subscribers() || self.pubsub.figures().clients > 0;
+    /// Whether some client, on this node or on a peer, would hear of a change.
+    pub(crate) fn has_listeners(&self) -> bool {
+        let has_subscribers = || self.remote_listeners.has_subscribers() || self.subscriptions.figures().clients > 0;
         let has_trackers = self.tracker.is_in_use() || self.remote_listeners.has_trackers();
-        has_trackers || self.parameters.keyspace_events().is_on() && has_subscribers()
+        has_trackers || self.local.parameters.keyspace_events().is_on() && has_subscribers()
     }
 
-    fn observe(&self, observations: Vec<Observation>) {
+    pub(crate) fn observe(&self, observations: Vec<Observation>) {
         let notifications = self.notifications_of(&observations);
-        notifications.iter().for_each(|(channel, message)| self.pubsub.publish_here(channel, message));
+        notifications.iter().for_each(|(channel, message)| self.subscriptions.publish_here(channel, message));
         self.remote_listeners.report(&observations, &notifications, self);
         if self.tracker.is_in_use() {
             self.tracker.observe(observations);

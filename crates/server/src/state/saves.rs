@@ -5,10 +5,21 @@ use kvorum_runtime::clock::{Boottime, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
+use crate::state::LocalNode;
+use crate::stats::Stats;
+
 /// Backups that a node sends to clients at a time.
 const SYNCS_MAX: usize = 2;
 
 type Outcome = Result<(), BackupError>;
+
+/// The service that makes backups.
+#[derive(Debug, Clone, Copy)]
+pub struct Backups<'a> {
+    pub local: &'a LocalNode,
+    pub saves: &'a Saves,
+    pub stats: &'a Stats,
+}
 
 #[derive(Debug)]
 pub struct Saves {

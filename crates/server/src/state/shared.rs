@@ -1,31 +1,26 @@
 //! What all connections of a node share.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use kvorum_command::acl::is_command;
-use kvorum_command::{CommandNames, WireError};
-use kvorum_config::tls::Tls;
 use kvorum_config::{Config, ConfigTable};
 use kvorum_control::replication::{Replication, sample_metrics};
-use kvorum_group::Group;
-use kvorum_protocol::slot::Spread;
 use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::metrics::{StageTimes, WriteStage};
 use kvorum_script::{Program, Scripts};
-use kvorum_topology::{Address, NodeId};
+use kvorum_topology::Address;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast, watch};
 
 use crate::state::budget::{Budget, LargeRequests};
-use crate::state::client_ids::{self, ClientIds};
+use crate::state::client_ids::ClientIds;
 use crate::state::clients::Clients;
 use crate::state::departures::Departures;
 use crate::state::feeds::{Relay, RemoteListeners};
 use crate::state::functions::Functions;
-use crate::state::memory_figures::MemoryFigures;
+use crate::state::local_node::LocalNode;
 use crate::state::migrations::Migrations;
 use crate::state::monitors::Monitors;
 use crate::state::parking::Parking;
@@ -51,6 +46,8 @@ const NOTIFICATIONS_KEPT: usize = 64;
 
 #[derive(Debug)]
 pub struct Shared {
+    #[doc(hidden)]
+    pub local: Arc<LocalNode>,
     pub replication: Arc<Replication>,
     /// As resolved at start.
     pub config: Config,
@@ -62,11 +59,6 @@ pub struct Shared {
     pub rewriting: Mutex<()>,
     pub clients: Clients,
     pub users: Users,
-    #[doc(hidden)]
-    pub command_names: CommandNames,
-    /// Redis's dump is being loaded; see `node/first_load.rs`.
-    #[doc(hidden)]
-    pub is_loading: AtomicBool,
     pub acl_log: AclLog,
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
@@ -78,7 +70,7 @@ pub struct Shared {
     pub rates: Rates,
     pub slowlog: SlowLog,
     pub latency: Latency,
-    pub(crate) hot_keys: HotKeys,
+    pub(crate) hot_keys: Arc<HotKeys>,
     /// One permit, for the search for the largest keys.
     pub(crate) scanning_sizes: Arc<Semaphore>,
     pub pause: Pause,
@@ -86,7 +78,7 @@ pub struct Shared {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) departures: Arc<Departures>,
     pub(crate) seen_messages: SeenMessages,
-    pub(crate) searches: Searches,
+    pub(crate) searches: Arc<Searches>,
     pub saves: Saves,
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
@@ -128,10 +120,6 @@ pub struct Meeting {
 }
 
 impl Shared {
-    pub fn tls(&self) -> &Tls {
-        self.replication.peers.tls()
-    }
-
     pub fn new(
         replication: Arc<Replication>,
         config: Config,
@@ -146,6 +134,7 @@ impl Shared {
         let ledger = replication.replicas.ledger().clone();
         let slowlog = SlowLog::new(ledger.limit_bytes());
         let clients = Clients::new(ids, Budget::new(parameters.clone(), ledger.clone()));
+        let local = Arc::new(LocalNode::new(replication.clone(), config.clone(), parameters.clone()));
         Self {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
@@ -154,7 +143,7 @@ impl Shared {
             monitors: Monitors::new(parameters.clone(), remote_listeners.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
             tracker: Tracker::new(parameters.clone(), relay.clone(), ledger.clone()),
-            searches: Searches::new(clients.budget.clone(), ledger.clone()),
+            searches: Arc::new(Searches::new(clients.budget.clone(), ledger.clone())),
             scripts: Scripts::new(ledger.clone(), {
                 let parameters = parameters.clone();
                 move || parameters.tunables().redis_version.0
@@ -162,19 +151,17 @@ impl Shared {
             clients,
             relay,
             remote_listeners,
-            command_names: CommandNames::new(&config.renamed_commands, is_command).expect("the start has checked them"),
             config,
             parameters,
             config_file,
             rewriting: Mutex::default(),
             users: Users::default(),
-            is_loading: AtomicBool::new(false),
             acl_log: AclLog::default(),
             stats: Stats::default(),
             rates: Rates::default(),
             slowlog,
             latency: Latency::default(),
-            hot_keys: HotKeys::default(),
+            hot_keys: Arc::default(),
             scanning_sizes: Arc::new(Semaphore::new(1)),
             pause: Pause::default(),
             tickets: Arc::default(),
@@ -195,56 +182,9 @@ impl Shared {
             meeting: watch::Sender::new(None),
             startup_bytes: UsageFigures::read().allocated_bytes,
             used_bytes_max: AtomicU64::new(0),
-            started: (Boottime::now(), Timestamp::wall_now()),
-            run_id: NodeId::random().to_string(),
-        }
-    }
-
-    /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
-    /// one group, so that success never depends on where slots happen to lie. § Nor may it with `--spread`, where
-    /// a node that joins brings another group.
-    pub fn has_single_group(&self) -> bool {
-        self.replication.replicas.topology().groups().len() == 1 && !Spread::is_on()
-    }
-
-    /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there
-    /// the groups that it follows count too.
-    pub fn lacks_memory(&self, bytes: u64) -> bool {
-        let counts = |group: &Group| group.leads() || !self.config.cluster_enabled;
-        self.replication.replicas.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
-    }
-
-    /// The node that the client with this id connected to. `None` if no member hands out such ids.
-    pub fn node_of_client(&self, id: u64) -> Option<NodeId> {
-        let own = self.replication.replicas.node();
-        // A new proxy can connect as soon as the newest topology lists it.
-        client_ids::node_of(id, own, &self.replication.replicas.topology())
-            .or_else(|| client_ids::node_of(id, own, &self.replication.replicas.newest_topology()))
-    }
-
-    /// The value of `redis-version`.
-    pub(crate) fn redis_version(&self) -> String {
-        self.parameters.tunables().redis_version.to_string()
-    }
-
-    /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get
-    /// one.
-    #[cold]
-    pub fn advise(&self, error: WireError) -> WireError {
-        if Spread::is_on() {
-            WireError::WithSpread(error.into())
-        } else if self.config.cluster_enabled {
-            error
-        } else {
-            WireError::SeveralGroups(error.into())
-        }
-    }
-
-    /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.
-    pub fn note_latency(&self, event: LatencyEvent, ms: u64) {
-        let threshold_ms = self.parameters.tunables().latency_monitor_threshold_ms;
-        if threshold_ms > 0 && ms >= threshold_ms {
-            self.latency.record(event, ms);
+            started: local.started,
+            run_id: local.run_id.clone(),
+            local,
         }
     }
 
@@ -253,10 +193,19 @@ impl Shared {
         self.functions.find(&self.replication.settings.libraries_blocking(), name)
     }
 
+    /// Records how long a sampled write took in each of its stages.
+    #[cold]
+    pub(crate) fn note_write_stages(&self, times: StageTimes) {
+        self.stats.write_stages.record(times);
+        for (stage, time) in WriteStage::ALL.into_iter().zip(times) {
+            self.note_latency(LatencyEvent::Write(stage), u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        }
+    }
+
     /// Called every second: takes the sample behind INFO's rates.
     pub fn sample_rates(&self) {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (peer_read_bytes, peer_written_bytes) = self.peer_bytes();
+        let (peer_read_bytes, peer_written_bytes) = self.local.peer_bytes();
         let totals = Totals {
             commands: self.stats.commands.calls_total(),
             read_bytes: load(&self.stats.read_bytes),
@@ -270,17 +219,6 @@ impl Shared {
     #[doc(hidden)]
     pub fn search_figures(&self) -> SearchFigures {
         self.searches.figures(&self.replication)
-    }
-
-    #[doc(hidden)]
-    pub fn memory_figures(&self) -> MemoryFigures {
-        MemoryFigures::of(self.replication.replicas.ledger())
-    }
-
-    /// From the other nodes, and to them.
-    pub fn peer_bytes(&self) -> (u64, u64) {
-        let peers = self.replication.peers.states();
-        (peers.iter().map(|peer| peer.bytes_received).sum(), peers.iter().map(|peer| peer.bytes_sent).sum())
     }
 
     /// Sets the gauges that are a state rather than an event.
@@ -299,8 +237,8 @@ impl Shared {
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);
         node.memory_max_bytes.set(memory.max_bytes as f64);
-        self.memory_figures().set_gauges(node);
-        self.spill_figures().publish();
+        self.local.memory_figures().set_gauges(node);
+        self.local.spill_figures().publish();
         node.memory_log_bytes.set(replication.replicas.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);
@@ -323,18 +261,5 @@ impl Shared {
     pub fn client_bytes(&self) -> u64 {
         let held: usize = self.clients.with_stand_ins().iter().map(|client| client.total_bytes()).sum();
         (held + self.pubsub.figures().bytes) as u64
-    }
-
-    /// Whether the default user needs AUTH or is off, through `requirepass` or through its ACL rules.
-    pub fn has_password(&self) -> bool {
-        self.parameters.tunables().requirepass.is_some() || !self.users.is_default_open()
-    }
-
-    /// Whether a client from there is served without a password: none is set, and protected mode does not keep it out.
-    pub fn is_open_to(&self, client: IpAddr) -> bool {
-        let tunables = self.parameters.tunables();
-        let exposed = self.config.bind.iter().any(|host| !host.is_loopback());
-        let keeps_out = tunables.protected_mode && exposed && !client.to_canonical().is_loopback();
-        !keeps_out && !self.has_password()
     }
 }

@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use kvorum_group::Sweep;
 use kvorum_runtime::metrics::SpillFigures;
 
-use crate::state::shared::Shared;
+use crate::state::LocalNode;
 
-impl Shared {
+impl LocalNode {
     /// All 0 unless the node spills.
-    #[doc(hidden)]
     pub fn spill_figures(&self) -> SpillFigures {
         self.replication.replicas.sweep().map(figures_of).unwrap_or_default()
     }

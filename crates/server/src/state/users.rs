@@ -3,6 +3,7 @@
 //! A session keeps its user's permissions, and compares [`Users::generation`] once per batch of requests.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,11 +17,23 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::state::clients::{Client, ClientFilter, Signal};
-use crate::state::shared::Shared;
-use crate::stats::DenialContext;
+use crate::state::{Clients, LocalNode, Subscriptions};
+use crate::stats::{AclLog, DenialContext, Stats};
 
 /// By name. Always has the default user.
 type Accounts = BTreeMap<Vec<u8>, Arc<Account>>;
+
+/// The service that decides who may connect and what each client may do.
+#[derive(Debug, Clone, Copy)]
+pub struct Access<'a> {
+    pub local: &'a LocalNode,
+    pub users: &'a Users,
+    pub(crate) acl_log: &'a AclLog,
+    /// A change of the users can disconnect clients, and subscribers of channels that are no longer allowed.
+    pub(crate) clients: &'a Clients,
+    pub(crate) subscriptions: &'a Subscriptions,
+    pub(crate) stats: &'a Stats,
+}
 
 #[derive(Debug)]
 pub struct Users {
@@ -96,12 +109,25 @@ impl Users {
     }
 }
 
-impl Shared {
+impl Access<'_> {
+    /// Whether the default user needs AUTH or is off, through `requirepass` or through its ACL rules.
+    pub fn has_password(&self) -> bool {
+        self.local.parameters.tunables().requirepass.is_some() || !self.users.is_default_open()
+    }
+
+    /// Whether a client from there is served without a password: none is set, and protected mode does not keep it out.
+    pub(crate) fn is_open_to(&self, client: IpAddr) -> bool {
+        let exposed = self.local.config.bind.iter().any(|host| !host.is_loopback());
+        let keeps_out =
+            self.local.parameters.tunables().protected_mode && exposed && !client.to_canonical().is_loopback();
+        !keeps_out && !self.has_password()
+    }
+
     /// Puts the newest stored users into force. Disconnects the clients of deleted users, and the subscribers of
     /// channels that are no longer allowed.
     pub fn update_users(&self) {
         let mut sources = self.users.sources.lock();
-        let stored = self.replication.replicas.newest_topology().users().clone();
+        let stored = self.local.replication.replicas.newest_topology().users().clone();
         if sources.version.replace(stored.version()) == Some(stored.version()) {
             return;
         }
@@ -131,7 +157,6 @@ impl Shared {
     }
 
     /// Sets the edits that are in force on top of the stored users.
-    #[doc(hidden)]
     pub fn overlay_users(&self, unlogged: Option<UserEdits>) {
         *self.users.sources.lock() = Sources { version: None, unlogged };
         self.update_users();
@@ -141,7 +166,10 @@ impl Shared {
     pub(crate) fn has_lost_access(&self, client: &Client) -> bool {
         let Some(account) = self.users.get(&client.user()) else { return true };
         let is_forbidden = |kind| {
-            self.pubsub.names_of(client, kind).iter().any(|name| !account.permissions.allows_subscription(kind, name))
+            self.subscriptions
+                .names_of(client, kind)
+                .iter()
+                .any(|name| !account.permissions.allows_subscription(kind, name))
         };
         client.is_subscriber() && SubscriptionKind::ALL.into_iter().any(is_forbidden)
     }
@@ -151,7 +179,7 @@ impl Shared {
     pub(crate) fn note_denial(&self, denial: &Denial, count: u64, context: DenialContext, client: &Client) {
         self.stats.denials(denial.reason).fetch_add(count, Ordering::Relaxed);
         let line = client.describe(self.stats.name(client.last_command()));
-        self.acl_log.push(denial, count, context, line, self.parameters.tunables().acllog_max_len);
+        self.acl_log.push(denial, count, context, line, self.local.parameters.tunables().acllog_max_len);
     }
 }
 

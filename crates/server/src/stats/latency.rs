@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use kvorum_command::{Flag, Row};
+use kvorum_config::ConfigTable;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::WriteStage;
@@ -76,6 +77,14 @@ pub struct LatencySeries {
 pub struct Latency(Mutex<SortedMap<LatencyEvent, LatencySeries>>);
 
 impl Latency {
+    /// Records the event if it took as long as `latency-monitor-threshold` asks for.
+    pub(crate) fn note(&self, event: LatencyEvent, ms: u64, parameters: &ConfigTable) {
+        let threshold_ms = parameters.tunables().latency_monitor_threshold_ms;
+        if threshold_ms > 0 && ms >= threshold_ms {
+            self.record(event, ms);
+        }
+    }
+
     /// Called only for events over the threshold, which are rare by definition.
     pub fn record(&self, event: LatencyEvent, ms: u64) {
         let at_seconds = Timestamp::wall_now().as_ms() / 1000;

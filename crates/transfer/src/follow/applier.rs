@@ -196,7 +196,7 @@ impl<'a> Applier<'a> {
         self.link.report_stream(|report| report.point = point);
         let _runtime = self.link.group.runtime.enter();
         for (kind, message) in messages {
-            if let Err(error) = publish(&self.link.shared, kind, &message.args()[1], &message.args()[2]) {
+            if let Err(error) = publish(&self.link.shared.messaging(), kind, &message.args()[1], &message.args()[2]) {
                 tracing::warn!(%error, "a message from Redis was not published");
             }
         }
@@ -217,7 +217,8 @@ impl<'a> Applier<'a> {
         let Link { shared, group, .. } = &**self.link;
         while let Some(edit) = step.edit(shared.replication.replicas.newest_topology().indexes()) {
             let shared = shared.clone();
-            let changing = task::spawn_on(&group.runtime, async move { replay_index_edit(edit, &shared).await });
+            let changing =
+                task::spawn_on(&group.runtime, async move { replay_index_edit(edit, &shared.executor()).await });
             match group.runtime.block_on(changing).unwrap_or(Ok(false)) {
                 Ok(true) => break,
                 Ok(false) => self.link.pause(RETRY_PAUSE)?,

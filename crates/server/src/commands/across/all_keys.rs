@@ -1,7 +1,6 @@
 //! SCAN, KEYS, DBSIZE, RANDOMKEY, the flushes and INFO's key counts, over all groups of the cluster.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +18,7 @@ use crate::commands::scan::append_keys;
 use crate::per_group::{
     Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots, write_slots,
 };
-use crate::state::Shared;
+use crate::state::{Executor, LocalNode};
 
 /// The number of keys that KEYS has the groups visit in one round.
 const KEYS_AT_ONCE: usize = 20_000;
@@ -37,7 +36,7 @@ pub struct ScanScope {
 
 /// Visits about `count` keys from `position` on.
 pub async fn scan_slice(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     ScanScope { command, key_slot }: ScanScope,
     position: u64,
@@ -45,8 +44,8 @@ pub async fn scan_slice(
     filter: KeyFilter<'_>,
 ) -> Result<Slice, WireError> {
     let Some(key_slot) = key_slot else {
-        let count = count.div_ceil(shared.replication.replicas.topology().groups().len().max(1));
-        return Ok(merge(read_all(shared, session, command, Task::Scan { position, count, filter }).await?));
+        let count = count.div_ceil(executor.local.replication.replicas.topology().groups().len().max(1));
+        return Ok(merge(read_all(executor, session, command, Task::Scan { position, count, filter }).await?));
     };
     let number = u64::from(key_slot.get());
     if position != 0 && position >> 32 != number {
@@ -54,24 +53,24 @@ pub async fn scan_slice(
     }
     let task = Task::Scan { position: position.max(number << 32), count, filter };
     let Slice { mut keys, next } =
-        merge(read_some(shared, session, command, SlotSet::from_iter([key_slot.slot()]), task).await?);
+        merge(read_some(executor, session, command, SlotSet::from_iter([key_slot.slot()]), task).await?);
     keys.retain(|key| KeySlot::of_key(key) == key_slot);
     Ok(Slice { keys, next: if next >> 32 == number { next } else { 0 } })
 }
 
 /// Returns the number of matching keys, and the keys as bulk strings.
 pub async fn find_keys(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     filter: KeyFilter<'_>,
 ) -> Result<(usize, Reply), WireError> {
     let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
-    found.set_meter(shared.clients.budget.room.replies.clone());
+    found.set_meter(executor.limits.budget.room.replies.clone());
     // The first keys of the key slot that `position` lies in.
     let mut first_keys = BTreeSet::<Bytes>::new();
     let scope = ScanScope { command: "keys", key_slot: None };
     loop {
-        let Slice { keys, next } = scan_slice(shared, session, scope, position, KEYS_AT_ONCE, filter).await?;
+        let Slice { keys, next } = scan_slice(executor, session, scope, position, KEYS_AT_ONCE, filter).await?;
         // § A new leader whose build hashes differently starts that key slot again, and would repeat keys.
         if ScanCursor(next).has_restarted(ScanCursor(position)) || keys.iter().any(|key| first_keys.contains(key)) {
             (count, position, first_keys) = Default::default();
@@ -84,7 +83,7 @@ pub async fn find_keys(
         let unfinished = keys.iter().filter(|key| next != 0 && u64::from(KeySlot::of_key(key).get()) == next >> 32);
         first_keys.extend(unfinished.take(FIRST_KEYS_MAX - first_keys.len()).cloned());
         count += keys.len();
-        let bytes_max = growing_reply_bytes_max(&found, shared);
+        let bytes_max = growing_reply_bytes_max(&found, &executor.limits);
         append_keys(keys, &mut found, bytes_max)?;
         if next == 0 {
             return Ok((count, found));
@@ -94,23 +93,23 @@ pub async fn find_keys(
     }
 }
 
-pub async fn count_keys(shared: &Arc<Shared>, session: &mut Session) -> Result<DatabaseCounts, WireError> {
-    Ok(sum(read_all(shared, session, "dbsize", Task::Count).await?))
+pub async fn count_keys(executor: &Executor<'_>, session: &mut Session) -> Result<DatabaseCounts, WireError> {
+    Ok(sum(read_all(executor, session, "dbsize", Task::Count).await?))
 }
 
 /// Like [`count_keys`], but if a leader does not answer soon, returns what this node's own replicas hold.
-pub async fn key_counts_for_info(shared: &Arc<Shared>, session: &mut Session) -> DatabaseCounts {
-    let replication = &shared.replication;
+pub async fn key_counts_for_info(executor: &Executor<'_>, session: &mut Session) -> DatabaseCounts {
+    let replication = &executor.local.replication;
     let have_leaders = replication.replicas.topology().groups_in_use().all(|group| replication.routes.is_led(group));
-    if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(shared, session)).await {
+    if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(executor, session)).await {
         return counts;
     }
-    local_key_counts(shared)
+    local_key_counts(executor.local)
 }
 
 /// The keys of all replicas on this node, led or not.
-pub fn local_key_counts(shared: &Shared) -> DatabaseCounts {
-    let groups = shared.replication.replicas.groups();
+pub fn local_key_counts(local: &LocalNode) -> DatabaseCounts {
+    let groups = local.replication.replicas.groups();
     sum(groups.iter().map(|group| std::array::from_fn(|database| group.keyspace().key_counts(database as u8))))
 }
 
@@ -126,8 +125,9 @@ fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
 }
 
 /// Every group draws a key. One of those is chosen, weighted by the groups' numbers of keys.
-pub async fn random_key(shared: &Arc<Shared>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
-    let mut drawn: Vec<Drawn> = read_all(shared, session, "randomkey", Task::Draw { seed: random::draw_u64() }).await?;
+pub async fn random_key(executor: &Executor<'_>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
+    let mut drawn: Vec<Drawn> =
+        read_all(executor, session, "randomkey", Task::Draw { seed: random::draw_u64() }).await?;
     drawn.retain(|drawn| drawn.key.is_some());
     let counts: Vec<u64> = drawn.iter().map(|drawn| drawn.key_count).collect();
     Ok(drawn.into_iter().nth(drawn_index(&counts, random::draw_u64())).and_then(|drawn| drawn.key))
@@ -139,7 +139,8 @@ pub async fn random_key(shared: &Arc<Shared>, session: &mut Session) -> Result<O
 pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
     let (row, args) = bare_command(if database.is_some() { "flushdb" } else { "flushall" });
     let words = |slots| Question::Slots(slots, Task::Flush { database }).words(&[]);
-    match write_slots::<()>(context.shared, context.session, (row, &args.args()), SlotSet::ALL, words).await {
+    match write_slots::<()>(&context.shared.executor(), context.session, (row, &args.args()), SlotSet::ALL, words).await
+    {
         Ok(_) => finish_flush(database, context).await,
         Err(WriteError::Refused(error @ WireError::PartlyDone { .. })) => {
             context.session.audit(row);
@@ -152,23 +153,23 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
 }
 
 async fn read_all<T: DeserializeOwned + Send + 'static>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     command: &str,
     task: Task<'_>,
 ) -> Result<Vec<T>, WireError> {
-    read_some(shared, session, command, SlotSet::ALL, task).await
+    read_some(executor, session, command, SlotSet::ALL, task).await
 }
 
 async fn read_some<T: DeserializeOwned + Send + 'static>(
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
     command: &str,
     slots: SlotSet,
     task: Task<'_>,
 ) -> Result<Vec<T>, WireError> {
     let ((row, args), words) = (bare_command(command), |slots| Question::Slots(slots, task).words(&[]));
-    let parts = read_slots(shared, session, (row, &args.args()), slots, words).await?;
+    let parts = read_slots(executor, session, (row, &args.args()), slots, words).await?;
     Ok(parts.into_iter().map(|Covered { value, .. }| value).collect())
 }
 

@@ -61,14 +61,16 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }
-    Merge::admit_parts(row, args, context.shared).await.map_err(WriteError::Refused)?;
+    Merge::admit_parts(row, args, &context.shared.reply_limits()).await.map_err(WriteError::Refused)?;
     let slots =
         kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words = |slots: SlotSet| merge.part(args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
-        read_slots(context.shared, context.session, (row, args), slots, words).await.map_err(WriteError::Refused)?
+        read_slots(&context.shared.executor(), context.session, (row, args), slots, words)
+            .await
+            .map_err(WriteError::Refused)?
     } else {
-        write_slots(context.shared, context.session, (row, args), slots, words).await?
+        write_slots(&context.shared.executor(), context.session, (row, args), slots, words).await?
     };
     let keys = || kvorum_command::keys_of(row, args).collect::<Vec<_>>();
     match merge {

@@ -22,7 +22,7 @@ use crate::client::{Flow, Session};
 use crate::commands::clients::acl_reports;
 use crate::commands::context::CommandContext;
 use crate::commands::peer_questions::{Question, ask};
-use crate::state::Shared;
+use crate::state::{Access, Shared};
 
 /// How long a change waits behind this node's other changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ pub async fn run(command: AclCommand, args: &Args<'_>, context: &mut CommandCont
         context.reply.error(&failure.to_string());
     }
     client.switches.changes_users.store(false, Ordering::Relaxed);
-    if shared.has_lost_access(client) { Flow::Close } else { Flow::Continue }
+    if shared.access().has_lost_access(client) { Flow::Close } else { Flow::Continue }
 }
 
 async fn answer(
@@ -71,29 +71,29 @@ async fn answer(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     match command {
-        AclCommand::Setuser => set_user(args, shared).await.map(|()| reply.ok())?,
-        AclCommand::Deluser => reply.integer(delete_users(args, shared).await? as i64),
-        AclCommand::Load => load(shared).await.map(|()| reply.ok())?,
+        AclCommand::Setuser => set_user(args, &shared.access()).await.map(|()| reply.ok())?,
+        AclCommand::Deluser => reply.integer(delete_users(args, &shared.access()).await? as i64),
+        AclCommand::Load => load(&shared.access()).await.map(|()| reply.ok())?,
         AclCommand::Save => save(shared).await.map(|()| reply.ok())?,
         AclCommand::Whoami => reply.bulk(&session.client.user()),
-        AclCommand::Users => acl_reports::users(shared, reply),
-        AclCommand::List => acl_reports::list(shared, reply),
-        AclCommand::Getuser => acl_reports::get_user(&args[2], shared, reply),
-        AclCommand::Dryrun => acl_reports::dry_run(args, session.database, shared, reply)?,
+        AclCommand::Users => acl_reports::users(&shared.access(), reply),
+        AclCommand::List => acl_reports::list(&shared.access(), reply),
+        AclCommand::Getuser => acl_reports::get_user(&args[2], &shared.access(), reply),
+        AclCommand::Dryrun => acl_reports::dry_run(args, session.database, &shared.access(), reply)?,
         AclCommand::Cat | AclCommand::Genpass | AclCommand::Log if args.len() > 3 => {
             return Err(WireError::subcommand_or_arity("ACL", &args[1]).into());
         }
         AclCommand::Cat => acl_reports::categories(args.get(2), reply)?,
         AclCommand::Genpass => acl_reports::generate_password(args.get(2), reply)?,
-        AclCommand::Log => acl_reports::log(args.get(2), shared, reply)?,
+        AclCommand::Log => acl_reports::log(args.get(2), &shared.access(), reply)?,
     }
     Ok(())
 }
 
-async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
+async fn set_user(args: &Args<'_>, access: &Access<'_>) -> Result<(), Failure> {
     let (name, rules) = (&args[2], args.iter().skip(3).collect::<Vec<_>>());
     check_name(name)?;
-    let channels = shared.parameters.tunables().acl_pubsub_default;
+    let channels = access.local.parameters.tunables().acl_pubsub_default;
     let plan = |stored: &StoredUsers| {
         let user = match stored.get(name) {
             Some(stored) => User::from_rules(&stored.rules)?,
@@ -101,28 +101,28 @@ async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
             None => User::new(channels),
         };
         // `<password` may name `requirepass`, which ACL LIST shows as the default user's password.
-        let shown = acl_reports::shown(name, &user, shared);
+        let shown = acl_reports::shown(name, &user, access);
         let changed = user.with(&rules, channels).or_else(|_| shown.with(&rules, channels))?;
         Ok([(name.to_vec(), Some(changed.rules()))].into())
     };
-    change(shared, None, plan).await.map(drop)
+    change(access, None, plan).await.map(drop)
 }
 
 /// § What CONFIG SET requirepass has to do so that the old password stops working. This node's setting is not enough if
 /// the default user has ACL passwords, or if other nodes present themselves as the same server.
-pub async fn replace_default_password(shared: &Shared, password: &str) -> Result<(), Failure> {
-    shared.replication.settings.users().await;
-    shared.update_users();
-    let topology = shared.replication.replicas.newest_topology();
-    let has_acl_passwords = shared.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
-    let is_one_of_many = (!shared.config.cluster_enabled && topology.nodes().len() > 1
+pub async fn replace_default_password(access: &Access<'_>, password: &str) -> Result<(), Failure> {
+    access.local.replication.settings.users().await;
+    access.update_users();
+    let topology = access.local.replication.replicas.newest_topology();
+    let has_acl_passwords = access.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
+    let is_one_of_many = (!access.local.config.cluster_enabled && topology.nodes().len() > 1
         || !topology.proxies().is_empty())
         && topology.level() >= CONFIG_LEVEL;
     let was_set_for_all = has_acl_passwords && topology.users().replaced_passwords().is_some();
     if password.is_empty() && was_set_for_all && !topology.is_one_process() {
         return Err(Failure::OthersKeepPassword);
     }
-    let own = shared.parameters.tunables().requirepass.as_ref().map(acl_hash);
+    let own = access.local.parameters.tunables().requirepass.as_ref().map(acl_hash);
     let is_needed = match password {
         // A tool that writes back the empty value which it has read must not open the cluster.
         "" => has_acl_passwords && own.is_some(),
@@ -143,26 +143,28 @@ pub async fn replace_default_password(shared: &Shared, password: &str) -> Result
         edits.insert(DEFAULT_USER.to_vec(), Some(user.with_only_password(password.as_bytes()).rules()));
         Ok(edits)
     };
-    if is_needed { change(shared, None, plan).await.map(drop) } else { Ok(()) }
+    if is_needed { change(access, None, plan).await.map(drop) } else { Ok(()) }
 }
 
 /// Returns how many of the users existed.
-async fn delete_users(args: &Args<'_>, shared: &Shared) -> Result<usize, Failure> {
+async fn delete_users(args: &Args<'_>, access: &Access<'_>) -> Result<usize, Failure> {
     if args.iter().skip(2).any(|name| name == DEFAULT_USER) {
         return Err(AclError::DefaultUser.into());
     }
     let deletions = |stored: &StoredUsers| -> UserEdits {
         args.iter().skip(2).filter(|name| stored.get(name).is_some()).map(|name| (name.to_vec(), None)).collect_tree()
     };
-    let before = change(shared, None, |stored| Ok(deletions(stored))).await?;
+    let before = change(access, None, |stored| Ok(deletions(stored))).await?;
     Ok(deletions(&before).len())
 }
 
-async fn load(shared: &Shared) -> Result<(), Failure> {
-    let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
-    let channels = shared.parameters.tunables().acl_pubsub_default;
+async fn load(access: &Access<'_>) -> Result<(), Failure> {
+    let path = access.local.config.aclfile.clone().ok_or(AclError::NoFile)?;
+    let channels = access.local.parameters.tunables().acl_pubsub_default;
     let file = kvorum_raft::blocking(move || UserFile::read(&path, channels)).await??;
-    change(shared, Some(&file), |stored| Ok(file.edits(stored, shared.replication.replicas.node()))).await.map(drop)
+    change(access, Some(&file), |stored| Ok(file.edits(stored, access.local.replication.replicas.node())))
+        .await
+        .map(drop)
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
@@ -172,26 +174,27 @@ async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
         replace_contents(&path, &file.text())?;
         Ok(file.record())
     };
-    save_with(shared, write).await
+    save_with(&shared.access(), write).await
 }
 
 /// Has `write` store the current users, off the async workers, and logs the record that it returns.
 pub async fn save_with(
-    shared: &Shared,
+    access: &Access<'_>,
     write: impl FnOnce(UserFile) -> Result<FileRecord, Failure> + Send + 'static,
 ) -> Result<(), Failure> {
-    let _turn = take_turn(shared).await?;
-    let record = |file| shared.replication.settings.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
+    let _turn = take_turn(access).await?;
+    let record =
+        |file| access.local.replication.settings.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
     // § A file that is written but not recorded is loaded at the next start, and would undo later changes. An empty
     // change first proves that there is a quorum, and that this node's users are current.
     record(None).await?;
-    shared.update_users();
+    access.update_users();
     // § Redis lets a `nopass` line override `requirepass`, so a changed default user is written with that password.
     let as_written = |name: &[u8], user: &User| match *user == User::unrestricted() {
         true => user.clone(),
-        false => acl_reports::shown(name, user, shared),
+        false => acl_reports::shown(name, user, access),
     };
-    let accounts = shared.users.all();
+    let accounts = access.users.all();
     let users: Vec<_> = accounts.iter().map(|(name, account)| (&name[..], as_written(name, &account.user))).collect();
     let file = UserFile::of_users(users.iter().map(|(name, user)| (*name, user)))?;
     let written = kvorum_raft::blocking(move || write(file)).await??;
@@ -201,32 +204,32 @@ pub async fn save_with(
 
 /// On success the change is in force on every reachable node. Returns the users as they were before.
 async fn change(
-    shared: &Shared,
+    access: &Access<'_>,
     file: Option<&UserFile>,
     plan: impl Fn(&StoredUsers) -> Result<UserEdits, Failure>,
 ) -> Result<Arc<StoredUsers>, Failure> {
-    let _turn = take_turn(shared).await?;
+    let _turn = take_turn(access).await?;
     let plan = move |stored: &StoredUsers| {
-        Ok::<_, Failure>(check_level(plan(stored)?, shared.replication.replicas.newest_topology().level())?)
+        Ok::<_, Failure>(check_level(plan(stored)?, access.local.replication.replicas.newest_topology().level())?)
     };
-    let before = shared.replication.settings.change_users(file.map(UserFile::record), plan).await?;
-    shared.update_users();
-    let peers = shared.replication.peers.responsive_peers();
-    join_all(peers.into_iter().map(|node| ask::<()>(shared, node, &Question::UpdateUsers))).await;
+    let before = access.local.replication.settings.change_users(file.map(UserFile::record), plan).await?;
+    access.update_users();
+    let peers = access.local.replication.peers.responsive_peers();
+    join_all(peers.into_iter().map(|node| ask::<()>(access.local, node, &Question::UpdateUsers))).await;
     Ok(before)
 }
 
 /// § Also waits until the file that this node was started with is logged, so that it cannot undo a later change.
-async fn take_turn(shared: &Shared) -> Result<SemaphorePermit<'_>, UserFailure> {
-    shared.replication.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
-    if shared.replication.replicas.newest_topology().level() < CONFIG_LEVEL {
+async fn take_turn<'a>(access: &Access<'a>) -> Result<SemaphorePermit<'a>, UserFailure> {
+    access.local.replication.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
+    if access.local.replication.replicas.newest_topology().level() < CONFIG_LEVEL {
         return Err(UserFailure::Level);
     }
     let turn = async {
-        while shared.users.has_unlogged_edits() {
+        while access.users.has_unlogged_edits() {
             tokio::time::sleep(POLL).await;
         }
-        shared.users.changing.acquire().await.expect("the semaphore is never closed")
+        access.users.changing.acquire().await.expect("the semaphore is never closed")
     };
     tokio::time::timeout(TURN_WAIT_MAX, turn).await.map_err(|_| UserFailure::Busy)
 }

@@ -6,24 +6,24 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::random;
 
-use crate::state::Shared;
+use crate::state::Access;
 
 const PASSWORD_BITS_DEFAULT: i64 = 256;
 const PASSWORD_BITS_MAX: usize = 4096;
 const LOG_COUNT_DEFAULT: i64 = 10;
 
-pub fn users(shared: &Shared, reply: &mut Reply) {
-    bulks(shared.users.all().keys(), reply);
+pub fn users(access: &Access<'_>, reply: &mut Reply) {
+    bulks(access.users.all().keys(), reply);
 }
 
-pub fn list(shared: &Shared, reply: &mut Reply) {
-    let accounts = shared.users.all();
-    bulks(accounts.iter().map(|(name, account)| user_line(name, &shown(name, &account.user, shared).rules())), reply);
+pub fn list(access: &Access<'_>, reply: &mut Reply) {
+    let accounts = access.users.all();
+    bulks(accounts.iter().map(|(name, account)| user_line(name, &shown(name, &account.user, access).rules())), reply);
 }
 
-pub fn get_user(name: &[u8], shared: &Shared, reply: &mut Reply) {
-    let Some(account) = shared.users.get(name) else { return reply.null() };
-    let user = shown(name, &account.user, shared);
+pub fn get_user(name: &[u8], access: &Access<'_>, reply: &mut Reply) {
+    let Some(account) = access.users.get(name) else { return reply.null() };
+    let user = shown(name, &account.user, access);
     let (flags, selectors) = (user.flags(), user.selectors());
     // A user without rules for databases is shown as Redis shows it.
     let has_databases = selectors.iter().any(|selector| selector.database_rule().is_some());
@@ -44,8 +44,8 @@ pub fn get_user(name: &[u8], shared: &Shared, reply: &mut Reply) {
 }
 
 /// As in Valkey, the request is checked in the database that the asking client has selected.
-pub fn dry_run(args: &Args<'_>, database: u8, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
-    let account = shared.users.get(&args[2]).ok_or_else(|| AclError::UnknownUser(WireError::echo(&args[2])))?;
+pub fn dry_run(args: &Args<'_>, database: u8, access: &Access<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let account = access.users.get(&args[2]).ok_or_else(|| AclError::UnknownUser(WireError::echo(&args[2])))?;
     let request = args.behind(3);
     let row = match table::resolve(&request) {
         Ok(row) => row,
@@ -80,14 +80,14 @@ pub fn generate_password(bits: Option<&[u8]>, reply: &mut Reply) -> Result<(), W
     Ok(())
 }
 
-pub fn log(argument: Option<&[u8]>, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+pub fn log(argument: Option<&[u8]>, access: &Access<'_>, reply: &mut Reply) -> Result<(), WireError> {
     if argument.is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
-        shared.acl_log.reset();
+        access.acl_log.reset();
         reply.ok();
         return Ok(());
     }
     let count = argument.map_or(Ok(LOG_COUNT_DEFAULT), integer_argument)?;
-    let (entries, now) = (shared.acl_log.newest(usize::try_from(count).unwrap_or(0)), Timestamp::wall_now());
+    let (entries, now) = (access.acl_log.newest(usize::try_from(count).unwrap_or(0)), Timestamp::wall_now());
     reply.array(entries.len());
     for entry in entries {
         reply.map(10);
@@ -107,11 +107,11 @@ pub fn log(argument: Option<&[u8]>, shared: &Shared, reply: &mut Reply) -> Resul
 }
 
 /// The user as it works on this node, where `requirepass` takes the place of the default user's `nopass`.
-pub fn shown(name: &[u8], user: &User, shared: &Shared) -> User {
+pub fn shown(name: &[u8], user: &User, access: &Access<'_>) -> User {
     let mut user = user.clone();
     if name == DEFAULT_USER
         && user.is_nopass
-        && let Some(password) = &shared.parameters.tunables().requirepass
+        && let Some(password) = &access.local.parameters.tunables().requirepass
     {
         user.add_password(password.0.as_bytes());
     }

@@ -29,11 +29,13 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
     let client = context.session.client.clone();
     match command {
         ClientCommand::Id => context.reply.integer(i64::try_from(client.id).unwrap_or(i64::MAX)),
-        ClientCommand::Info => context.reply.verbatim("txt", &client_search::line_of(&client, context.shared)),
+        ClientCommand::Info => {
+            context.reply.verbatim("txt", &client_search::line_of(&client, &context.shared.diagnostics()))
+        }
         ClientCommand::List => {
             let selection = Selection::parse(args, Purpose::List, client.id)?;
-            selection.check_users(context.shared)?;
-            let lines = client_search::list(&selection, context.shared).await;
+            selection.check_users(&context.shared.users)?;
+            let lines = client_search::list(&selection, &context.shared.diagnostics()).await;
             context.reply.verbatim("txt", &lines.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat());
         }
         ClientCommand::Setname => {
@@ -151,16 +153,16 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
         ClientFilter { addr: Some(args[2].into()), ..ClientFilter::default() }
     } else {
         let mut selection = Selection::parse(args, Purpose::Kill, own)?;
-        selection.check_users(context.shared)?;
+        selection.check_users(&context.shared.users)?;
         if selection.needs_lines() {
-            let lines = client_search::list(&selection, context.shared).await;
+            let lines = client_search::list(&selection, &context.shared.diagnostics()).await;
             selection.filter.ids = Some(lines.into_iter().map(|(id, _)| id).collect_tree());
         }
         selection.filter
     };
     // The caller gets its reply before its connection is closed.
     let kills_itself = filter.covers(&context.session.client);
-    let count = client_search::kill(ClientFilter { except: Some(own), ..filter }, context.shared).await;
+    let count = client_search::kill(ClientFilter { except: Some(own), ..filter }, &context.shared.diagnostics()).await;
     match (old_form, count + usize::from(kills_itself)) {
         (true, 0) => return Err(WireError::NoSuchClient),
         (true, _) => context.reply.ok(),
@@ -190,7 +192,7 @@ fn parse_pause(args: &Args<'_>) -> Result<(Paused, Duration), WireError> {
 async fn unblock(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let (id, how) = parse_unblock(args)?;
     // No client has the id 0.
-    let woken = client_search::unblock(u64::try_from(id).unwrap_or(0), how, context.shared).await;
+    let woken = client_search::unblock(u64::try_from(id).unwrap_or(0), how, &context.shared.diagnostics()).await;
     context.reply.integer(i64::from(woken));
     Ok(())
 }

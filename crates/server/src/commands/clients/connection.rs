@@ -8,7 +8,7 @@ use kvorum_protocol::{Args, Protocol, Reply};
 
 use crate::client::Session;
 use crate::commands::context::CommandContext;
-use crate::state::{CLIENT_TEXT_BYTES_MAX, Shared};
+use crate::state::{Access, CLIENT_TEXT_BYTES_MAX, LocalNode};
 use crate::stats::DenialContext;
 
 pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -57,12 +57,12 @@ pub fn auth(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let outcome = match (args.get(1), args.get(2), args.len()) {
         (Some(password), None, 2) => {
             if context.shared.has_password() {
-                authenticate(DEFAULT_USER, password, context.shared, context.session)
+                authenticate(DEFAULT_USER, password, &context.shared.access(), context.session)
             } else {
                 Err(WireError::AuthWithoutPassword)
             }
         }
-        (Some(user), Some(password), 3) => authenticate(user, password, context.shared, context.session),
+        (Some(user), Some(password), 3) => authenticate(user, password, &context.shared.access(), context.session),
         (_, _, _) => Err(WireError::Syntax),
     };
     match outcome {
@@ -72,27 +72,27 @@ pub fn auth(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 /// A failure leaves the connection with the user that it had.
-fn authenticate(user: &[u8], password: &[u8], shared: &Shared, session: &mut Session) -> Result<(), WireError> {
-    let is_right = match shared.users.get(user).filter(|account| account.user.accepts(password)) {
+fn authenticate(user: &[u8], password: &[u8], access: &Access<'_>, session: &mut Session) -> Result<(), WireError> {
+    let is_right = match access.users.get(user).filter(|account| account.user.accepts(password)) {
         // § `nopass` does not open the default user past this node's `requirepass` or protected mode.
         Some(account) if user == DEFAULT_USER && account.user.is_nopass => {
-            let is_open = || shared.is_open_to(session.client.addr.ip());
-            shared.parameters.tunables().requirepass.as_ref().map_or_else(is_open, |secret| secret.is(password))
+            let is_open = || access.is_open_to(session.client.addr.ip());
+            access.local.parameters.tunables().requirepass.as_ref().map_or_else(is_open, |secret| secret.is(password))
         }
         account => account.is_some(),
     };
     if !is_right {
         let denial = Denial::new(user, DenialReason::Auth, b"AUTH");
-        shared.note_denial(&denial, 1, DenialContext::TopLevel, &session.client);
+        access.note_denial(&denial, 1, DenialContext::TopLevel, &session.client);
         return Err(WireError::WrongPass);
     }
-    session.switch_user(user, shared);
+    session.switch_user(user, access.users);
     session.authenticated = true;
     Ok(())
 }
 
 pub fn reset(context: &mut CommandContext<'_>) {
-    context.session.reset(context.shared);
+    context.session.reset(&context.shared.access(), &context.shared.messaging());
     context.reply.set_protocol(Protocol::Resp2);
     context.reply.simple("RESET");
 }
@@ -150,7 +150,7 @@ pub fn hello(args: &Args<'_>, context: &mut CommandContext<'_>) {
 fn try_hello(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let hello = Hello::parse(args)?;
     if let Some((user, password)) = hello.credentials {
-        authenticate(user, password, context.shared, context.session)?;
+        authenticate(user, password, &context.shared.access(), context.session)?;
     }
     // As in Redis also when there is no password any more.
     if !context.session.authenticated {
@@ -163,18 +163,18 @@ fn try_hello(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), Wi
         context.session.set_protocol(protocol);
         context.reply.set_protocol(protocol);
     }
-    describe_server(context.shared, context.session, context.reply);
+    describe_server(&context.shared.local, context.session, context.reply);
     Ok(())
 }
 
-fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
-    let zone = &shared.parameters.tunables().availability_zone;
+fn describe_server(local: &LocalNode, session: &Session, reply: &mut Reply) {
+    let zone = &local.parameters.tunables().availability_zone;
     reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     // Clients look for this word before they use what they know of Redis.
     reply.bulk(b"redis");
     reply.bulk(b"version");
-    reply.bulk(shared.redis_version().as_bytes());
+    reply.bulk(local.redis_version().as_bytes());
     reply.bulk(b"proto");
     reply.integer(match session.protocol {
         Protocol::Resp2 => 2,
@@ -183,7 +183,7 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
     reply.bulk(b"id");
     reply.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
     reply.bulk(b"mode");
-    reply.bulk(if shared.config.cluster_enabled { b"cluster" } else { b"standalone" });
+    reply.bulk(if local.config.cluster_enabled { b"cluster" } else { b"standalone" });
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

@@ -10,7 +10,7 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::Args;
 use kvorum_runtime::collections::CollectTree;
 
-use crate::state::{ClientFilter, Shared};
+use crate::state::{ClientFilter, Users};
 
 /// The letters that Valkey knows. Kvorum's clients never have some of these flags.
 const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";
@@ -69,12 +69,12 @@ impl Selection {
     }
 
     /// § A misspelt name behind NOT-USER would select every client.
-    pub fn check_users(&self, shared: &Shared) -> Result<(), WireError> {
+    pub fn check_users(&self, users: &Users) -> Result<(), WireError> {
         let excluded = self
             .tests
             .values()
             .filter_map(|test| if let Test::Equals("user", name) = test { Some(&name[..]) } else { None });
-        let unknown = excluded.chain(self.filter.user.as_deref()).find(|name| shared.users.get(name).is_none());
+        let unknown = excluded.chain(self.filter.user.as_deref()).find(|name| users.get(name).is_none());
         unknown.map_or(Ok(()), |name| Err(WireError::NoSuchUser(WireError::echo(name))))
     }
 

@@ -10,7 +10,7 @@ use kvorum_protocol::Args;
 
 use crate::client::SessionTracking;
 use crate::commands::context::CommandContext;
-use crate::state::{ClientFilter, Redirect, Registration, Shared, TrackingMode, TrackingOptions};
+use crate::state::{ClientFilter, Messaging, Redirect, Registration, TrackingMode, TrackingOptions};
 
 /// The most prefixes of one client, and the longest prefix.
 const PREFIX_COUNT_MAX: usize = 1024;
@@ -33,11 +33,11 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
     let (shared, session) = (context.shared, &mut *context.session);
     let request = Request::parse(args)?;
     let redirect = match request.redirect {
-        Some(id) => Some((id, find_target(id, shared).await?)),
+        Some(id) => Some((id, find_target(id, &shared.messaging()).await?)),
         None => None,
     };
     if args[2].eq_ignore_ascii_case(b"off") {
-        session.stop_tracking(shared);
+        session.stop_tracking(&shared.tracker);
     } else if args[2].eq_ignore_ascii_case(b"on") {
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
         let (count, name_bytes) = (options.prefixes.len(), options.prefixes.iter().map(Bytes::len).sum());
@@ -98,10 +98,15 @@ pub fn trackinginfo(context: &mut CommandContext<'_>) {
     prefixes.iter().for_each(|prefix| reply.bulk(prefix));
 }
 
-async fn find_target(id: u64, shared: &Shared) -> Result<Redirect, TrackingError> {
-    match shared.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop() {
+async fn find_target(id: u64, messaging: &Messaging<'_>) -> Result<Redirect, TrackingError> {
+    match messaging.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop() {
         Some(client) => Ok(Redirect::Here(Arc::downgrade(&client))),
-        None => shared.find_target(id).await.map(Redirect::Peer).ok_or(TrackingError::NoSuchRedirect),
+        None => messaging
+            .relay
+            .find_target(id, messaging.local)
+            .await
+            .map(Redirect::Peer)
+            .ok_or(TrackingError::NoSuchRedirect),
     }
 }
 

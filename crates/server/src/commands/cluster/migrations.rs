@@ -19,7 +19,7 @@ use kvorum_topology::{GroupId, NodeId, Topology};
 
 use crate::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
 use crate::commands::context::CommandContext;
-use crate::state::{KeySlotRange, Migration, MigrationState, Shared};
+use crate::state::{KeySlotRange, LocalNode, Migration, MigrationState, Resharding};
 
 /// What one job is to move, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,18 +39,18 @@ pub async fn run(
         ClusterMigration::Migrateslots => {
             let topology = replication.replicas.newest_topology();
             let wanted = parse(args, &topology, replication.replicas.node())?;
-            let jobs = wanted.into_iter().map(|wanted| export_job(wanted, &topology, shared));
-            match start(jobs.collect::<Result<_, _>>()?, shared).await {
+            let jobs = wanted.into_iter().map(|wanted| export_job(wanted, &topology, &shared.resharding()));
+            match start(jobs.collect::<Result<_, _>>()?, &shared.resharding()).await {
                 Ok(()) => reply.ok(),
                 Err(reason) => refuse(&reason, reply),
             }
         }
         ClusterMigration::Getslotmigrations => {
-            let jobs = look(shared);
+            let jobs = look(&shared.resharding());
             reply.array(jobs.len());
             jobs.iter().for_each(|job| as_valkey(job, replication.replicas.node(), reply));
         }
-        ClusterMigration::Cancelslotmigrations => match cancel(|_| true, shared).await {
+        ClusterMigration::Cancelslotmigrations => match cancel(|_| true, &shared.resharding()).await {
             Ok(0) => return Err(WireError::NoMigrations),
             Ok(_) => reply.ok(),
             Err(reason) => refuse(&reason, reply),
@@ -71,19 +71,19 @@ async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
     match (args[2].to_ascii_lowercase().as_slice(), &task) {
         (b"import", _) => {
             let ranges = ranges(args, 3, "cluster|migration")?;
-            let job = import_job(ranges, &shared.replication.replicas.newest_topology(), shared)?;
+            let job = import_job(ranges, &shared.replication.replicas.newest_topology(), &shared.local)?;
             let id = job.id.clone();
-            match start(vec![job], shared).await {
+            match start(vec![job], &shared.resharding()).await {
                 Ok(()) => reply.bulk(id.as_bytes()),
                 Err(reason) => refuse(&reason, reply),
             }
         }
         (b"status", Some(_)) => {
-            let jobs: Vec<Migration> = look(shared).into_iter().filter(is_asked).collect();
+            let jobs: Vec<Migration> = look(&shared.resharding()).into_iter().filter(is_asked).collect();
             reply.array(jobs.len());
             jobs.iter().for_each(|job| as_redis(job, &shared.replication, reply));
         }
-        (b"cancel", Some(_)) => match cancel(is_asked, shared).await {
+        (b"cancel", Some(_)) => match cancel(is_asked, &shared.resharding()).await {
             Ok(count) => reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
             Err(reason) => refuse(&reason, reply),
         },
@@ -147,37 +147,37 @@ fn slots_in(ranges: &[KeySlotRange]) -> BTreeSet<Slot> {
     ranges.iter().flat_map(|(first, last)| first.up_to(*last)).map(KeySlot::slot).collect_tree()
 }
 
-fn job(wanted: Wanted, source: NodeId, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
+fn job(wanted: Wanted, source: NodeId, topology: &Topology, local: &LocalNode) -> Result<Migration, WireError> {
     let Wanted { ranges, target } = wanted;
-    let slots = topology.receivers(slots_in(&ranges), target, &shared.replication.routes.hints());
+    let slots = topology.receivers(slots_in(&ranges), target, &local.replication.routes.hints());
     let slots = slots.ok_or(WireError::LeadsNothing(target))?;
     let job = Migration { ranges, slots, ..Migration::new(source, target, Timestamp::wall_now()) };
     Ok(Migration { left: job.slot_count(), ..job })
 }
 
 /// This node has the slots, or has had them: the target may have them by now.
-fn export_job(wanted: Wanted, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
-    let active = look(shared).into_iter().filter(|job| job.state == MigrationState::Active);
+fn export_job(wanted: Wanted, topology: &Topology, resharding: &Resharding<'_>) -> Result<Migration, WireError> {
+    let active = look(resharding).into_iter().filter(|job| job.state == MigrationState::Active);
     let covered: Vec<Migration> = active.collect();
     let all = || wanted.ranges.iter().flat_map(|(first, last)| first.up_to(*last));
     if let Some(moving) = all().find(|key_slot| covered.iter().any(|job| job.covers(*key_slot))) {
         return Err(WireError::AlreadyMigrating(moving));
     }
-    let hints = shared.replication.routes.hints();
+    let hints = resharding.local.replication.routes.hints();
     let leader = |group: GroupId| hints.leader(group).map(|leader| leader.node);
-    let own = shared.replication.replicas.node();
+    let own = resharding.local.replication.replicas.node();
     let is_served = |slot: &Slot| {
         leader(topology.group_of(*slot)) == Some(own) || leader(topology.destination_of(*slot)) == Some(wanted.target)
     };
     if !slots_in(&wanted.ranges).iter().all(is_served) {
         return Err(WireError::SlotsNotServed);
     }
-    job(wanted, own, topology, shared)
+    job(wanted, own, topology, resharding.local)
 }
 
 /// This node is to have the slots.
-fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, shared: &Shared) -> Result<Migration, WireError> {
-    let (hints, own) = (shared.replication.routes.hints(), shared.replication.replicas.node());
+fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, local: &LocalNode) -> Result<Migration, WireError> {
+    let (hints, own) = (local.replication.routes.hints(), local.replication.replicas.node());
     let leader = |slot: Slot| hints.leader(topology.group_of(slot)).map(|leader| leader.node);
     let owners: BTreeSet<NodeId> =
         slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect_tree();
@@ -186,11 +186,11 @@ fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, shared: &Shared) -
     }
     // All of them came with others of their blocks.
     let source = owners.first().copied().unwrap_or(own);
-    job(Wanted { ranges, target: own }, source, topology, shared)
+    job(Wanted { ranges, target: own }, source, topology, local)
 }
 
 /// All of the jobs, or none.
-async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> {
+async fn start(mut jobs: Vec<Migration>, resharding: &Resharding<'_>) -> Result<(), String> {
     let mut seen = SortedMap::<Slot, NodeId>::new();
     for (slot, target) in jobs.iter().flat_map(|job| job.slots.values().flatten().map(|slot| (*slot, job.target))) {
         if seen.insert(slot, target).is_some_and(|other| other != target) {
@@ -198,7 +198,7 @@ async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> 
             return Err(format!("Slot ranges in migrations overlap: slots {first}-{last} move together"));
         }
     }
-    let replication = &shared.replication;
+    let replication = &resharding.local.replication;
     for at in 0..jobs.len() {
         if let Err(reason) = begin(&mut jobs[at], replication).await {
             give_up(&jobs, replication).await;
@@ -206,7 +206,7 @@ async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> 
         }
     }
     let topology = replication.replicas.newest_topology();
-    jobs.into_iter().for_each(|job| shared.migrations.note(job, &topology, Timestamp::wall_now()));
+    jobs.into_iter().for_each(|job| resharding.migrations.note(job, &topology, Timestamp::wall_now()));
     Ok(())
 }
 
@@ -224,22 +224,26 @@ async fn give_up(jobs: &[Migration], replication: &Replication) {
     }
 }
 
-fn look(shared: &Shared) -> Vec<Migration> {
-    let (replication, now) = (&shared.replication, Timestamp::wall_now());
+fn look(resharding: &Resharding<'_>) -> Vec<Migration> {
+    let (replication, now) = (&resharding.local.replication, Timestamp::wall_now());
     let topology = replication.replicas.newest_topology();
-    shared.migrations.adopt(&topology, &replication.routes.hints(), replication.replicas.node(), now);
-    shared.migrations.look(&topology, now)
+    resharding.migrations.adopt(&topology, &replication.routes.hints(), replication.replicas.node(), now);
+    resharding.migrations.look(&topology, now)
 }
 
 /// How many jobs were under way.
-async fn cancel(is_asked: impl Fn(&Migration) -> bool, shared: &Shared) -> Result<usize, String> {
+async fn cancel(is_asked: impl Fn(&Migration) -> bool, resharding: &Resharding<'_>) -> Result<usize, String> {
     // The other end may have begun one a moment ago.
-    shared.replication.moves.with_all_moves().await?;
-    let active = look(shared).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
+    resharding.local.replication.moves.with_all_moves().await?;
+    let active = look(resharding).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
     let active: Vec<Migration> = active.collect();
-    shared.replication.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
+    resharding.local.replication.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
     let ids = active.iter().map(|job| job.id.clone()).collect_tree();
-    shared.migrations.note_cancelled(&ids, &shared.replication.replicas.newest_topology(), Timestamp::wall_now());
+    resharding.migrations.note_cancelled(
+        &ids,
+        &resharding.local.replication.replicas.newest_topology(),
+        Timestamp::wall_now(),
+    );
     Ok(active.len())
 }
 

@@ -74,7 +74,8 @@ fn is_replaced(password: &Secret, shared: &Shared) -> bool {
 /// `CLUSTER PEER` on a client's connection.
 pub async fn peer(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let client = &context.session.client;
-    let lacks_certificate = context.shared.tls().is_on() && !client.has_verified_certificate.load(Ordering::Relaxed);
+    let lacks_certificate =
+        context.shared.local.tls().is_on() && !client.has_verified_certificate.load(Ordering::Relaxed);
     let origin = Origin { remote: client.addr.ip(), local: client.laddr.ip(), lacks_certificate };
     answer_sealed(args, origin, &mut context.session.callee, context.shared, context.reply).await;
 }
@@ -91,7 +92,7 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
     let body = match (Trust::of(&call, origin, shared), &words[..]) {
         _ if shared.replication.replicas.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
         // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
-        (Trust::Full, [ProxyRequest::WORD, request]) if !shared.is_loading.load(Ordering::Acquire) => Some(
+        (Trust::Full, [ProxyRequest::WORD, request]) if !shared.local.is_loading.load(Ordering::Acquire) => Some(
             shared.replication.members.admit_proxy(request, origin.remote).await.map_err(|failure| failure.reply()),
         ),
         (trust, _) => answer(&words, trust, shared).await,
@@ -127,7 +128,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         return Some(Err(text.to_owned()));
     }
     // A node that waits for `replicaof` to take effect may need these questions to get a quorum.
-    if shared.is_loading.load(Ordering::Acquire) && !shared.config.names_source() {
+    if shared.local.is_loading.load(Ordering::Acquire) && !shared.config.names_source() {
         return Some(Err(WireError::Loading.to_string()));
     }
     let (replication, (question, rest)) = (&shared.replication, words.split_first()?);

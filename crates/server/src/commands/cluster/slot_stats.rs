@@ -24,7 +24,7 @@ enum Selection {
 
 pub async fn run(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let selection = Selection::parse(args)?;
-    let mut counts = Vec::from_iter(read_all(context.shared, count_keys).await?);
+    let mut counts = Vec::from_iter(read_all(&context.shared.local, count_keys).await?);
     match selection {
         Selection::Range(range) => counts.retain(|(key_slot, _)| range.contains(key_slot)),
         Selection::Fullest(limit) => {

@@ -226,7 +226,7 @@ async fn read_key_slot<T>(
 ) -> Result<Option<T>, WireError> {
     let mut tries_left = READ_TRIES_MAX;
     loop {
-        let group = match route_in_time(key_slot, context.shared).await? {
+        let group = match route_in_time(key_slot, &context.shared.forwarder()).await? {
             Some(group) if !slots::is_announced(key_slot, context) => group,
             Some(_) | None => return Ok(None),
         };

@@ -37,7 +37,7 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(args.behind(1).iter());
     let mut figures = Figures::gather(&sections, context.shared);
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
-        figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
+        figures.cluster_keys = Some(across::key_counts_for_info(&context.shared.executor(), context.session).await);
     }
     if context.shared.config.is_proxy && sections.contains(&Section::Memory) {
         figures.fullest_server = Box::pin(context.shared.replication.reports.fullest_server()).await;
@@ -52,7 +52,7 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
     // A node whose own clients do not wait spares itself the question.
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
-        let (all, needed) = awaited_keys_elsewhere(context.shared, context.session).await;
+        let (all, needed) = awaited_keys_elsewhere(&context.shared.executor(), context.session).await;
         figures.clients.awaited_keys += all;
         figures.clients.needed_keys += needed;
     }
@@ -63,7 +63,8 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
 pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(args.behind(1).iter());
     let mut figures = Figures::gather(&sections, context.shared);
-    figures.cluster_keys = (!context.shared.config.cluster_enabled).then(|| across::local_key_counts(context.shared));
+    figures.cluster_keys =
+        (!context.shared.config.cluster_enabled).then(|| across::local_key_counts(&context.shared.local));
     context.reply.verbatim("txt", text::render(&sections, &figures).as_bytes());
 }
 
@@ -91,7 +92,7 @@ pub fn lolwut(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if args.len() > 2 && args[1].eq_ignore_ascii_case(b"version") && parse_integer(&args[2]).is_none() {
         return WireError::NotAnInteger.reply(context.reply);
     }
-    let version = context.shared.redis_version();
+    let version = context.shared.local.redis_version();
     let text = format!("Kvorum {}, compatible with Redis ver. {version}\n", env!("CARGO_PKG_VERSION"));
     context.reply.verbatim("txt", text.as_bytes());
 }

@@ -11,7 +11,8 @@ use kvorum_runtime::task::{self, Stretch};
 use kvorum_topology::{FollowStatus, GroupId, NodeMemory};
 
 use crate::state::{
-    ClientFilter, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys,
+    ClientFilter, LocalNode, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures,
+    WatchedKeys,
 };
 use crate::stats::{PerSecond, UsageFigures};
 
@@ -253,7 +254,7 @@ pub struct ParkedFigures {
 impl Figures {
     pub fn gather(sections: &BTreeSet<Section>, shared: &Shared) -> Self {
         let wants_commands = sections.contains(&Section::Commandstats) || sections.contains(&Section::Latencystats);
-        let groups = groups(shared);
+        let groups = groups(&shared.local);
         let used_bytes = groups.iter().map(|group| group.keyspace_bytes).sum();
         let topology = shared.replication.replicas.topology();
         let tunables = shared.parameters.tunables();
@@ -262,7 +263,7 @@ impl Figures {
         Self {
             following: shared.replication.settings.follow_status_here(),
             standby_lag_ms: None,
-            is_loading: shared.is_loading.load(Ordering::Acquire),
+            is_loading: shared.local.is_loading.load(Ordering::Acquire),
             search: shared.search_figures(),
             is_plain: !shared.config.cluster_enabled,
             server: server(shared, parameter("hz").unwrap_or_default()),
@@ -270,8 +271,8 @@ impl Figures {
             pubsub: shared.pubsub.figures(),
             tracking: shared.tracker.figures(),
             process: UsageFigures::read(),
-            memory: shared.memory_figures(),
-            spill: shared.spill_figures(),
+            memory: shared.local.memory_figures(),
+            spill: shared.local.spill_figures(),
             stretch: task::longest_stretch(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
@@ -353,10 +354,10 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
     // A line break in a path would start a new field.
     let path = |path: &std::path::Path| path.display().to_string().replace(char::is_control, "_");
     ServerFigures {
-        redis_version: shared.redis_version(),
+        redis_version: shared.local.redis_version(),
         os: [uname.sysname(), uname.release(), uname.machine()].map(word).join(" "),
         run_id: shared.run_id.clone(),
-        certificate_expiries: shared.tls().expiries(),
+        certificate_expiries: shared.local.tls().expiries(),
         port: shared.config.port,
         binds: shared.config.bind.iter().map(ToString::to_string).collect(),
         now: Timestamp::wall_now(),
@@ -406,8 +407,8 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
     let sum = |count: fn(&GroupFigures) -> u64| groups.iter().map(count).sum::<u64>();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let baseline = shared.rates.baseline();
-    let (peer_read_bytes, peer_written_bytes) = shared.peer_bytes();
-    let (hits, misses) = lookups(shared);
+    let (peer_read_bytes, peer_written_bytes) = shared.local.peer_bytes();
+    let (hits, misses) = lookups(&shared.local);
     StatFigures {
         connections_received: load(&shared.clients.accepted).saturating_sub(baseline.accepted),
         connections_rejected: load(&shared.clients.rejected).saturating_sub(baseline.rejected),
@@ -440,19 +441,19 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
 }
 
 /// Reads that found their key and reads that did not, of all groups here.
-pub fn lookups(shared: &Shared) -> (u64, u64) {
-    let all = shared.replication.replicas.groups().into_iter().map(|group| group.keyspace().lookups());
+pub fn lookups(local: &LocalNode) -> (u64, u64) {
+    let all = local.replication.replicas.groups().into_iter().map(|group| group.keyspace().lookups());
     all.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
 }
 
-fn groups(shared: &Shared) -> Vec<GroupFigures> {
-    let figures = shared.replication.replicas.groups().into_iter().map(|group| {
+fn groups(local: &LocalNode) -> Vec<GroupFigures> {
+    let figures = local.replication.replicas.groups().into_iter().map(|group| {
         let counters = group.keyspace().counters();
         GroupFigures {
             id: group.id().0,
             replica: group.replica().0,
             // One that hears from no quorum does not know whether it still leads: as in /metrics and /readyz.
-            leads: group.leads() && shared.replication.routes.is_led(group.id()),
+            leads: group.leads() && local.replication.routes.is_led(group.id()),
             term: group.term(),
             applied_index: group.applied_index(),
             keys: counters.keys,

@@ -4,7 +4,6 @@
 //! GET lists it under `nodes-not-covered`.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{HotKeysCommand, HotKeysError, parse_integer};
@@ -13,7 +12,7 @@ use kvorum_protocol::{Args, Reply};
 
 use crate::commands::context::CommandContext;
 use crate::commands::info::key_surveys::{Survey, nodes_not_covered, reports};
-use crate::state::Shared;
+use crate::state::{Diagnostics, LocalNode};
 use crate::stats::{KeyName, Metric, Owner, Plan, Report, Sums};
 
 const METRICS: [(&str, Metric); 2] = [("CPU", Metric::Cpu), ("NET", Metric::Net)];
@@ -25,12 +24,14 @@ pub async fn run(command: HotKeysCommand, args: &Args<'_>, context: &mut Command
     let shared = context.shared;
     let outcome = match command {
         HotKeysCommand::Get => return get(context).await,
-        HotKeysCommand::Start => start(args, shared).await,
-        HotKeysCommand::Stop if is_true_anywhere(Survey::Stop, shared).await => Ok(()),
+        HotKeysCommand::Start => start(args, &shared.diagnostics()).await,
+        HotKeysCommand::Stop if is_true_anywhere(Survey::Stop, &shared.diagnostics()).await => Ok(()),
         HotKeysCommand::Stop => return context.reply.null(),
-        HotKeysCommand::Reset if is_true_anywhere(Survey::IsActive, shared).await => Err(HotKeysError::NotStopped),
+        HotKeysCommand::Reset if is_true_anywhere(Survey::IsActive, &shared.diagnostics()).await => {
+            Err(HotKeysError::NotStopped)
+        }
         HotKeysCommand::Reset => {
-            Survey::Reset.ask_everywhere::<()>(shared).await;
+            Survey::Reset.ask_everywhere::<()>(&shared.diagnostics()).await;
             Ok(())
         }
     };
@@ -40,20 +41,20 @@ pub async fn run(command: HotKeysCommand, args: &Args<'_>, context: &mut Command
     }
 }
 
-async fn is_true_anywhere(survey: Survey, shared: &Arc<Shared>) -> bool {
-    survey.ask_everywhere::<bool>(shared).await.into_values().any(|is_true| is_true)
+async fn is_true_anywhere(survey: Survey, diagnostics: &Diagnostics<'_>) -> bool {
+    survey.ask_everywhere::<bool>(diagnostics).await.into_values().any(|is_true| is_true)
 }
 
-async fn start(args: &Args<'_>, shared: &Arc<Shared>) -> Result<(), HotKeysError> {
-    if is_true_anywhere(Survey::IsActive, shared).await {
+async fn start(args: &Args<'_>, diagnostics: &Diagnostics<'_>) -> Result<(), HotKeysError> {
+    if is_true_anywhere(Survey::IsActive, diagnostics).await {
         return Err(HotKeysError::Started);
     }
-    let plan = parse_plan(args.behind(2), shared)?;
-    Survey::Start(Owner::Command, plan).ask_everywhere::<()>(shared).await;
+    let plan = parse_plan(args.behind(2), diagnostics.local)?;
+    Survey::Start(Owner::Command, plan).ask_everywhere::<()>(diagnostics).await;
     Ok(())
 }
 
-fn parse_plan(args: Args<'_>, shared: &Shared) -> Result<Plan, HotKeysError> {
+fn parse_plan(args: Args<'_>, local: &LocalNode) -> Result<Plan, HotKeysError> {
     let mut words = args.iter();
     let mut plan = Plan::new(parse_metrics(&mut words)?);
     while let Some(option) = words.next() {
@@ -68,7 +69,7 @@ fn parse_plan(args: Args<'_>, shared: &Shared) -> Result<Plan, HotKeysError> {
             plan.sample_ratio = number_in(value, 1..=SAMPLE_RATIO_MAX).ok_or(HotKeysError::Sample)?;
         } else if !is("slots") {
             return Err(HotKeysError::Syntax);
-        } else if !shared.config.cluster_enabled {
+        } else if !local.config.cluster_enabled {
             return Err(HotKeysError::SlotsWithoutCluster);
         } else if !plan.key_slots.is_empty() {
             return Err(HotKeysError::RepeatedSlots);
@@ -120,12 +121,12 @@ fn number_in(word: &[u8], range: RangeInclusive<usize>) -> Option<usize> {
 }
 
 async fn get(context: &mut CommandContext<'_>) {
-    let mut reports = reports(Owner::Command, &context.session.permissions, context.shared).await;
+    let mut reports = reports(Owner::Command, &context.session.permissions, &context.shared.diagnostics()).await;
     // A node that has missed a START still has an earlier session.
     let newest = reports.values().map(|report| &report.plan).max_by_key(|plan| plan.id());
     let Some(plan) = newest.cloned() else { return context.reply.null() };
     reports.retain(|_, report| report.plan == plan);
-    let missing = nodes_not_covered(&reports, context.shared);
+    let missing = nodes_not_covered(&reports, &context.shared.local);
     let (reports, reply) = (reports.into_values().collect::<Vec<_>>(), &mut *context.reply);
     let figures = figures(&plan, &reports);
     reply.array(1);

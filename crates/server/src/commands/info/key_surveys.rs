@@ -5,7 +5,6 @@
 //! result. That includes all other nodes until the cluster is at feature level 4.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
 use crate::commands::peer_questions::{Question, ask_within, encode};
-use crate::state::Shared;
+use crate::state::{Diagnostics, LocalNode};
 use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report, SpreadRefusals};
 
 /// How many keys the status page lists.
@@ -61,52 +60,61 @@ impl Survey {
     }
 
     /// This node's encoded answer.
-    pub async fn answer(self, shared: Arc<Shared>) -> Option<Vec<u8>> {
+    pub async fn answer(self, diagnostics: &Diagnostics<'_>) -> Option<Vec<u8>> {
         Some(match self {
-            Self::IsActive => encode(&shared.hot_keys.is_active(Owner::Command)),
+            Self::IsActive => encode(&diagnostics.hot_keys.is_active(Owner::Command)),
             Self::Start(owner, plan) => {
-                shared.hot_keys.start(owner, plan);
+                diagnostics.hot_keys.start(owner, plan);
                 Vec::new()
             }
-            Self::Stop => encode(&shared.hot_keys.stop()),
+            Self::Stop => encode(&diagnostics.hot_keys.stop()),
             Self::Reset => {
-                shared.hot_keys.reset();
+                diagnostics.hot_keys.reset();
                 Vec::new()
             }
             Self::Report { owner, reader } => {
-                kvorum_raft::blocking(move || encode(&shared.hot_keys.report(owner, &Permissions::decode(&reader))))
+                let hot_keys = diagnostics.hot_keys.clone();
+                kvorum_raft::blocking(move || encode(&hot_keys.report(owner, &Permissions::decode(&reader))))
                     .await
                     .ok()?
             }
-            Self::Largest { reader } => encode(&largest_keys::scan_here(shared, reader).await?),
-            Self::Refusals { reader } => encode(&shared.stats.spread_refusals_for(&Permissions::decode(&reader))),
+            Self::Largest { reader } => encode(&largest_keys::scan_here(diagnostics, reader).await?),
+            Self::Refusals { reader } => encode(&diagnostics.stats.spread_refusals_for(&Permissions::decode(&reader))),
         })
     }
 
     /// The answers of this node and of every peer that answers in time.
-    pub(super) async fn ask_everywhere<T: DeserializeOwned>(self, shared: &Arc<Shared>) -> SortedMap<NodeId, T> {
+    pub(super) async fn ask_everywhere<T: DeserializeOwned>(
+        self,
+        diagnostics: &Diagnostics<'_>,
+    ) -> SortedMap<NodeId, T> {
         let is_about_data = matches!(self, Self::Largest { .. });
         let wait_max = if is_about_data { LARGEST_WAIT_MAX } else { ANSWER_WAIT_MAX };
         let question = &Question::Keys(self.clone());
-        let mut peers = shared.replication.peers.responsive_peers();
+        let mut peers = diagnostics.local.replication.peers.responsive_peers();
         peers.retain(|node| !(is_about_data && node.is_proxy()));
-        let ask = |node| async move { Some((node, ask_within(shared, node, question, wait_max).await?)) };
-        let (own, answers) = join(self.answer(shared.clone()), join_all(peers.into_iter().map(ask))).await;
-        let own = own.and_then(|own| Some((shared.replication.replicas.node(), postcard::from_bytes(&own).ok()?)));
+        let ask = |node| async move { Some((node, ask_within(diagnostics.local, node, question, wait_max).await?)) };
+        let (own, answers) = join(self.answer(diagnostics), join_all(peers.into_iter().map(ask))).await;
+        let own =
+            own.and_then(|own| Some((diagnostics.local.replication.replicas.node(), postcard::from_bytes(&own).ok()?)));
         answers.into_iter().flatten().chain(own).collect()
     }
 }
 
 /// The report of each node that has a session of this owner.
-pub(super) async fn reports(owner: Owner, reader: &Permissions, shared: &Arc<Shared>) -> SortedMap<NodeId, Report> {
+pub(super) async fn reports(
+    owner: Owner,
+    reader: &Permissions,
+    diagnostics: &Diagnostics<'_>,
+) -> SortedMap<NodeId, Report> {
     let survey = Survey::Report { owner, reader: reader.encoded().clone() };
-    let answers = survey.ask_everywhere::<Option<Report>>(shared).await;
+    let answers = survey.ask_everywhere::<Option<Report>>(diagnostics).await;
     answers.into_iter().filter_map(|(node, report)| Some((node, report?))).collect()
 }
 
 /// The addresses of the servers and proxies that have no report, sorted.
-pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, shared: &Shared) -> Vec<String> {
-    let topology = shared.replication.replicas.topology();
+pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, local: &LocalNode) -> Vec<String> {
+    let topology = local.replication.replicas.topology();
     let servers = topology.nodes().iter().map(|(node, info)| (node, info.address().to_string()));
     let proxies = topology.proxies().iter().map(|(node, info)| (node, info.address.clone()));
     let (covered, missing): (Vec<_>, Vec<_>) = servers.chain(proxies).partition(|(node, _)| reports.contains_key(node));
@@ -117,13 +125,13 @@ pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, shared: &Sh
 }
 
 /// Counts the cluster's requests for a few seconds.
-pub async fn hottest_keys(reader: &Permissions, shared: &Arc<Shared>) -> HottestKeys {
+pub async fn hottest_keys(reader: &Permissions, diagnostics: &Diagnostics<'_>) -> HottestKeys {
     // The session outlasts the wait, so that it is still there when its report is asked for.
     let mut plan = Plan::new(vec![Metric::Requests]);
     plan.duration = Some(MEASURED_TIME + 2 * ANSWER_WAIT_MAX);
-    Survey::Start(Owner::StatusPage, plan).ask_everywhere::<()>(shared).await;
+    Survey::Start(Owner::StatusPage, plan).ask_everywhere::<()>(diagnostics).await;
     tokio::time::sleep(MEASURED_TIME).await;
-    let reports = reports(Owner::StatusPage, reader, shared).await;
+    let reports = reports(Owner::StatusPage, reader, diagnostics).await;
     let rates = reports.values().flat_map(|report| {
         // A node that was counting for another visitor already has counted for longer.
         let rate = |sum: u64| (sum as f64 * 1e6 / report.times.elapsed_ms.max(1) as f64) as u64;
@@ -134,13 +142,13 @@ pub async fn hottest_keys(reader: &Permissions, shared: &Arc<Shared>) -> Hottest
     });
     let mut keys = Metric::Requests.rank(rates);
     keys.truncate(LISTED_KEYS_MAX);
-    HottestKeys { keys, nodes_not_covered: nodes_not_covered(&reports, shared) }
+    HottestKeys { keys, nodes_not_covered: nodes_not_covered(&reports, diagnostics.local) }
 }
 
 /// The refusals for `--spread` on all servers and proxies that answer, and the last of them if `reader` may see it.
-pub async fn spread_refusals(reader: &Permissions, shared: &Arc<Shared>) -> SpreadRefusals {
+pub async fn spread_refusals(reader: &Permissions, diagnostics: &Diagnostics<'_>) -> SpreadRefusals {
     let survey = Survey::Refusals { reader: reader.encoded().clone() };
-    let all: Vec<SpreadRefusals> = survey.ask_everywhere(shared).await.into_values().collect();
+    let all: Vec<SpreadRefusals> = survey.ask_everywhere(diagnostics).await.into_values().collect();
     let count = all.iter().map(|own| own.count).fold(0, u64::saturating_add);
     SpreadRefusals { count, last: all.into_iter().filter_map(|own| own.last).max_by_key(|last| last.time_ms) }
 }

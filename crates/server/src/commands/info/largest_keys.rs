@@ -4,7 +4,6 @@
 //! sub-table only, and copies no value. It starts at a random key slot, so scans that run out of time see other keys.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,7 +16,7 @@ use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::info::key_surveys::{LISTED_KEYS_MAX, Survey};
-use crate::state::Shared;
+use crate::state::Diagnostics;
 use crate::stats::KeyName;
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -48,25 +47,26 @@ pub struct Scanned {
 }
 
 /// The largest keys that `reader` may read, and the groups that no leader has scanned.
-pub async fn largest_keys(reader: &Permissions, shared: &Arc<Shared>) -> (Scanned, Vec<GroupId>) {
+pub async fn largest_keys(reader: &Permissions, diagnostics: &Diagnostics<'_>) -> (Scanned, Vec<GroupId>) {
     let mut all = Scanned::default();
     let survey = Survey::Largest { reader: reader.encoded().clone() };
-    for scanned in survey.ask_everywhere::<Scanned>(shared).await.into_values() {
+    for scanned in survey.ask_everywhere::<Scanned>(diagnostics).await.into_values() {
         scanned.keys.into_iter().for_each(|key| all.offer(key));
         all.scanned_count += scanned.scanned_count;
         all.skipped_count += scanned.skipped_count;
         all.groups.extend(scanned.groups);
     }
-    let topology = shared.replication.replicas.topology();
+    let topology = diagnostics.local.replication.replicas.topology();
     let is_missing = |group: &GroupId| topology.is_in_use(*group) && !all.groups.contains(group);
     let missing = topology.groups().keys().copied().filter(is_missing).collect();
     (all, missing)
 }
 
 /// `None` if other scans have kept this one waiting for too long.
-pub(super) async fn scan_here(shared: Arc<Shared>, reader: Bytes) -> Option<Scanned> {
-    let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.scanning_sizes.clone().acquire_owned()).await.ok()?.ok()?;
-    let groups = shared.replication.replicas.led_groups();
+pub(super) async fn scan_here(diagnostics: &Diagnostics<'_>, reader: Bytes) -> Option<Scanned> {
+    let turn =
+        tokio::time::timeout(TURN_WAIT_MAX, diagnostics.scanning_sizes.clone().acquire_owned()).await.ok()?.ok()?;
+    let groups = diagnostics.local.replication.replicas.led_groups();
     let scan = move || {
         let (_turn, reader, mut scanned) = (turn, Permissions::decode(&reader), Scanned::default());
         let keyspaces: Vec<&Keyspace> = groups.iter().map(|group| -> &Keyspace { group.keyspace() }).collect();

@@ -199,7 +199,7 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
 async fn digest(context: &mut CommandContext<'_>) {
     let mut elsewhere = 0;
     if !context.shared.config.cluster_enabled {
-        match digest_elsewhere(context.shared, context.session).await {
+        match digest_elsewhere(&context.shared.executor(), context.session).await {
             Ok(digest) => elsewhere = digest,
             Err(error) => return error.reply(context.reply),
         }

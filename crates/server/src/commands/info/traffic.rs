@@ -1,6 +1,5 @@
 //! Samples this node's traffic into its history, and collects the histories of all nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::commands::info::figures::lookups;
 use crate::commands::peer_questions::{Question, ask};
-use crate::state::Shared;
+use crate::state::{Diagnostics, LocalNode};
 use crate::stats::{Durations, TrafficSample};
 
 /// What one node reports about itself.
@@ -38,15 +37,15 @@ struct Totals {
 }
 
 /// Takes a sample at the end of each period. Runs until aborted.
-pub async fn record_traffic(shared: Arc<Shared>) {
-    let mut before = Totals::read(&shared, None);
+pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
+    let mut before = Totals::read(&diagnostics, None);
     loop {
         // Half a period is skipped, so a timer that fires early cannot sample the same period twice.
         let (now_ms, period_ms) = (Timestamp::wall_now().as_ms(), TrafficSample::PERIOD_MS);
         let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
         tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
-        let now = Totals::read(&shared, Some(&before));
-        shared.stats.history.push(TrafficSample {
+        let now = Totals::read(&diagnostics, Some(&before));
+        diagnostics.stats.history.push(TrafficSample {
             time_ms,
             requests_per_second: now.requests.saturating_sub(before.requests) as f64
                 / (now.taken - before.taken).as_secs_f64(),
@@ -54,37 +53,41 @@ pub async fn record_traffic(shared: Arc<Shared>) {
             misses: now.misses.saturating_sub(before.misses),
             latencies: now.latencies.since(&before.latencies).0,
             commits: now.commits.since(&before.commits),
-            used_bytes: shared.replication.replicas.memory().used_bytes,
+            used_bytes: diagnostics.local.replication.replicas.memory().used_bytes,
         });
         before = now;
     }
 }
 
 /// The reports of this node and of every peer that answers in time.
-pub async fn traffic_everywhere(shared: &Shared) -> SortedMap<NodeId, NodeTraffic> {
-    let ask_peer = |node| async move { Some((node, traffic_at(shared, node).await?)) };
-    let answers = join_all(shared.replication.peers.responsive_peers().into_iter().map(ask_peer)).await;
-    answers.into_iter().flatten().chain([(shared.replication.replicas.node(), traffic_here(shared))]).collect()
+pub async fn traffic_everywhere(diagnostics: &Diagnostics<'_>) -> SortedMap<NodeId, NodeTraffic> {
+    let ask_peer = |node| async move { Some((node, traffic_at(diagnostics.local, node).await?)) };
+    let answers = join_all(diagnostics.local.replication.peers.responsive_peers().into_iter().map(ask_peer)).await;
+    answers
+        .into_iter()
+        .flatten()
+        .chain([(diagnostics.local.replication.replicas.node(), traffic_here(diagnostics))])
+        .collect()
 }
 
-pub fn traffic_here(shared: &Shared) -> NodeTraffic {
+pub fn traffic_here(diagnostics: &Diagnostics<'_>) -> NodeTraffic {
     NodeTraffic {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        uptime_seconds: Boottime::now().saturating_since(shared.started.0).as_secs(),
-        client_count: shared.clients.count(),
-        samples: shared.stats.history.samples(),
+        uptime_seconds: Boottime::now().saturating_since(diagnostics.local.started.0).as_secs(),
+        client_count: diagnostics.clients.count(),
+        samples: diagnostics.stats.history.samples(),
     }
 }
 
 /// The commit times of each period, by the period's end.
-pub fn commits_here(shared: &Shared) -> Vec<(i64, Durations)> {
-    shared.stats.history.samples().into_iter().map(|sample| (sample.time_ms, sample.commits)).collect()
+pub fn commits_here(diagnostics: &Diagnostics<'_>) -> Vec<(i64, Durations)> {
+    diagnostics.stats.history.samples().into_iter().map(|sample| (sample.time_ms, sample.commits)).collect()
 }
 
-async fn traffic_at(shared: &Shared, node: NodeId) -> Option<NodeTraffic> {
-    let mut traffic: NodeTraffic = ask(shared, node, &Question::Traffic).await?;
+async fn traffic_at(local: &LocalNode, node: NodeId) -> Option<NodeTraffic> {
+    let mut traffic: NodeTraffic = ask(local, node, &Question::Traffic).await?;
     let periods: Option<Vec<(i64, Durations)>> =
-        if node.is_proxy() { None } else { ask(shared, node, &Question::Commits).await };
+        if node.is_proxy() { None } else { ask(local, node, &Question::Commits).await };
     for (time_ms, commits) in periods.unwrap_or_default() {
         if let Some(sample) = traffic.samples.iter_mut().find(|sample| sample.time_ms == time_ms) {
             sample.commits = commits;
@@ -94,11 +97,11 @@ async fn traffic_at(shared: &Shared, node: NodeId) -> Option<NodeTraffic> {
 }
 
 impl Totals {
-    fn read(shared: &Shared, before: Option<&Self>) -> Self {
-        let (requests, (hits, misses)) = (shared.stats.commands.calls_total(), lookups(shared));
+    fn read(diagnostics: &Diagnostics<'_>, before: Option<&Self>) -> Self {
+        let (requests, (hits, misses)) = (diagnostics.stats.commands.calls_total(), lookups(diagnostics.local));
         // An idle node is spared the walk through every command's histogram.
         let unchanged = before.filter(|before| before.requests == requests);
-        let latencies = unchanged.map_or_else(|| latencies(shared), |before| before.latencies.clone());
+        let latencies = unchanged.map_or_else(|| latencies(diagnostics), |before| before.latencies.clone());
         let mut commits = Durations::default();
         commits.add(COMMIT_TIMES.counts().buckets());
         Self { taken: Instant::now(), requests, hits, misses, latencies, commits }
@@ -106,10 +109,10 @@ impl Totals {
 }
 
 /// Blocking commands are left out, because their time says nothing about the server.
-fn latencies(shared: &Shared) -> Durations {
+fn latencies(diagnostics: &Diagnostics<'_>) -> Durations {
     let blocks = |name: &str| kvorum_command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
     let mut sums = Durations::default();
-    for (_, counts) in shared.stats.commands.used().filter(|(name, _)| !blocks(name)) {
+    for (_, counts) in diagnostics.stats.commands.used().filter(|(name, _)| !blocks(name)) {
         sums.add(counts.latency.buckets());
     }
     sums

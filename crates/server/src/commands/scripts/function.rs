@@ -84,7 +84,7 @@ pub async fn reset_libraries(sources: Vec<Vec<u8>>, shared: &Arc<Shared>) -> Res
 }
 
 async fn oldest_running(shared: &Shared) -> Option<RunningFunction> {
-    let elsewhere = ask_all::<Option<RunningFunction>>(shared, &Question::RunningFunction).await;
+    let elsewhere = ask_all::<Option<RunningFunction>>(&shared.local, &Question::RunningFunction).await;
     elsewhere.into_iter().flatten().chain(shared.running_scripts.oldest_function()).max_by_key(|run| run.duration)
 }
 
@@ -144,7 +144,7 @@ fn admit(bytes: &[u8], shared: &Shared) -> Result<Vec<u8>, Failure> {
     if bytes.len() > LIBRARIES_BYTES_MAX {
         return Err(FunctionError::TooLarge(LIBRARIES_BYTES_MAX).into());
     }
-    if shared.lacks_memory(bytes.len() as u64) {
+    if shared.local.lacks_memory(bytes.len() as u64) {
         return Err(WireError::OutOfMemory.into());
     }
     Ok(bytes.to_vec())

@@ -44,7 +44,7 @@ pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandC
 /// SCRIPT KILL and FUNCTION KILL. Unlike Redis they also stop a script that has written, since it keeps nothing.
 pub async fn kill(kind: ScriptKind, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
     let here = shared.running_scripts.kill(kind);
-    let elsewhere = ask_all::<bool>(shared, &Question::KillScripts(kind)).await;
+    let elsewhere = ask_all::<bool>(&shared.local, &Question::KillScripts(kind)).await;
     if !here && !elsewhere.contains(&true) {
         return Err(FunctionError::NotBusy.into());
     }

@@ -76,7 +76,7 @@ pub async fn spread(script: &Script, shared: &Arc<Shared>) {
     let question = Question::LoadScript { flushed, holder, start: start_of(script, shared) };
     let wait_max = ANSWER_WAIT_MAX + PIECE_WAIT * u32::try_from(script.source().len() / PIECE_BYTES_MAX).unwrap_or(0);
     let peers = shared.replication.peers.responsive_peers();
-    let asked = peers.into_iter().map(|node| ask_within::<FlushStamp>(shared, node, &question, wait_max));
+    let asked = peers.into_iter().map(|node| ask_within::<FlushStamp>(&shared.local, node, &question, wait_max));
     if let Some(stamp) = join_all(asked).await.into_iter().flatten().max().filter(|stamp| *stamp > flushed) {
         // The flush that this node has missed came before this script.
         shared.script_flushes.catch_up(stamp, &shared.scripts);
@@ -90,7 +90,7 @@ pub async fn flush(shared: &Shared) {
         return shared.scripts.flush();
     }
     let stamp = shared.script_flushes.flush(&shared.scripts, Timestamp::wall_now());
-    ask_all::<()>(shared, &Question::FlushScripts(stamp)).await;
+    ask_all::<()>(&shared.local, &Question::FlushScripts(stamp)).await;
 }
 
 /// Reads the rest of a script from `holder`, and caches it under the SHA-1 of what has arrived. § It is dropped if
@@ -103,7 +103,7 @@ pub async fn copy(start: ScriptStart, holder: NodeId, flush_count: u64, shared: 
     let mut source = piece.to_vec();
     while source.len() < source_bytes {
         let question = Question::ReadScript { sha: sha.clone(), offset: source.len() };
-        match ask::<Option<Bytes>>(shared, holder, &question).await.flatten() {
+        match ask::<Option<Bytes>>(&shared.local, holder, &question).await.flatten() {
             Some(piece) if !piece.is_empty() => source.extend_from_slice(&piece),
             Some(_) | None => return,
         }
@@ -132,14 +132,14 @@ async fn fetch_some(shas: &[String], shared: &Arc<Shared>) {
 /// `None` if the peer stops answering.
 async fn fetch_from(holder: NodeId, shas: &[String], shared: &Arc<Shared>) -> Option<()> {
     let question = Question::FindScripts { flushed: shared.script_flushes.latest(), shas: shas.to_vec() };
-    let (flushed, found): (FlushStamp, Vec<String>) = ask(shared, holder, &question).await?;
+    let (flushed, found): (FlushStamp, Vec<String>) = ask(&shared.local, holder, &question).await?;
     shared.script_flushes.catch_up(flushed, &shared.scripts);
     let flush_count = shared.scripts.flush_count();
     for sha in found {
         // Another peer may know of a later flush than this one does.
         if flushed >= shared.script_flushes.latest()
             && shared.scripts.get(sha.as_bytes()).is_none()
-            && let Some(start) = ask(shared, holder, &Question::ReadScriptStart { sha }).await?
+            && let Some(start) = ask(&shared.local, holder, &Question::ReadScriptStart { sha }).await?
         {
             copy(start, holder, flush_count, shared).await;
         }

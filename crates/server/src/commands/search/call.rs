@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::Session;
 use crate::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
-use crate::state::{RowRoom, Shared};
+use crate::state::{Access, Executor, RowRoom};
 
 /// Why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -60,12 +60,18 @@ impl From<AclError> for Failure {
 
 impl Call<'_> {
     /// The index with this name or alias, if the user may read all its keys.
-    pub fn find(&self, name: &[u8], catalog: &Catalog, shared: &Shared, session: &Session) -> Result<Named, Failure> {
+    pub fn find(
+        &self,
+        name: &[u8],
+        catalog: &Catalog,
+        access: &Access<'_>,
+        session: &Session,
+    ) -> Result<Named, Failure> {
         let (id, definition) = catalog.find(name).ok_or_else(|| match self.command == SearchCommand::Info {
             true => SearchError::IndexNotFound(Bytes::copy_from_slice(name)),
             false => SearchError::UnknownIndex,
         })?;
-        self.check(&definition, PrefixAccess::Read, shared, session)?;
+        self.check(&definition, PrefixAccess::Read, access, session)?;
         Ok(Named { name: Bytes::copy_from_slice(name), id, definition })
     }
 
@@ -73,12 +79,12 @@ impl Call<'_> {
     pub fn check(
         &self,
         definition: &Definition,
-        access: PrefixAccess,
-        shared: &Shared,
+        needed: PrefixAccess,
+        access: &Access<'_>,
         session: &Session,
     ) -> Result<(), AclError> {
-        let checked = session.permissions.check_prefixes((self.row, &self.args), &definition.prefixes, access);
-        checked.inspect_err(|error| session.note_refusal(error, shared))
+        let checked = session.permissions.check_prefixes((self.row, &self.args), &definition.prefixes, needed);
+        checked.inspect_err(|error| session.note_refusal(error, access))
     }
 
     /// Asks all groups one query.
@@ -87,10 +93,10 @@ impl Call<'_> {
         index: &Named,
         kind: QueryKind,
         catalog: &Catalog,
-        shared: &Arc<Shared>,
+        executor: &Executor<'_>,
         session: &mut Session,
     ) -> Answers {
-        let (mut answers, _room) = ask_together(vec![(*self, index, kind)], catalog, shared, session).await?;
+        let (mut answers, _room) = ask_together(vec![(*self, index, kind)], catalog, executor, session).await?;
         answers.pop().expect("each query has its answers")
     }
 }
@@ -100,11 +106,11 @@ impl Call<'_> {
 pub(super) async fn ask_together(
     asked: Vec<(Call<'_>, &Named, QueryKind)>,
     catalog: &Catalog,
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
 ) -> Result<(Vec<Answers>, RowRoom), Failure> {
     let task = |room_bytes| Task::Search { version: catalog.version(), room_bytes };
-    let (needed, current) = (task(0).level(), shared.replication.replicas.newest_topology().level());
+    let (needed, current) = (task(0).level(), executor.local.replication.replicas.newest_topology().level());
     if current < needed {
         return Err(WireError::FeatureLevel { needed, current }.into());
     }
@@ -113,11 +119,11 @@ pub(super) async fn ask_together(
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
         .unzip();
     let (encoded, (first, _)) = (postcard::to_stdvec(&queries).expect("plain data encodes"), calls[0]);
-    let group_count = shared.replication.replicas.topology().groups().len();
-    let mut room = shared.searches.rows.at_once(group_count);
+    let group_count = executor.local.replication.replicas.topology().groups().len();
+    let mut room = executor.searches.rows.at_once(group_count);
     let found = loop {
         let words = |slots| Question::Slots(slots, task(room.group_bytes)).words(&[&encoded]);
-        let parts = read_slots(shared, session, (first.row, &first.args), SlotSet::ALL, words).await?;
+        let parts = read_slots(executor, session, (first.row, &first.args), SlotSet::ALL, words).await?;
         let (mut found, mut needed_bytes) = (Vec::new(), None);
         for Covered { value, .. } in parts {
             match value {
@@ -129,12 +135,12 @@ pub(super) async fn ask_together(
         }
         let Some(needed_bytes) = needed_bytes else { break found };
         drop(found);
-        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
+        room = executor.searches.rows.enlarge(room, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
-    session.refresh_permissions(shared);
+    session.refresh_permissions(executor.access.users);
     let answers_of = |(at, (call, index)): (usize, &(Call<'_>, &Named))| -> Answers {
-        call.check(&index.definition, PrefixAccess::Read, shared, session)?;
+        call.check(&index.definition, PrefixAccess::Read, &executor.access, session)?;
         found.iter().map(|answers| answers[at].clone().map_err(|text| WireError::Relayed(text).into())).collect()
     };
     Ok((calls.iter().enumerate().map(answers_of).collect(), room))

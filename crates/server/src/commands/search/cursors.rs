@@ -16,7 +16,7 @@ pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut Comman
         _ => return Err(WireError::Syntax.into()),
     };
     let (id, cursor) = take(call, catalog, context)?;
-    let (mut cursor, shared) = (cursor.ok_or(IndexError::UnknownCursor(id))?, context.shared.clone());
+    let (mut cursor, searches) = (cursor.ok_or(IndexError::UnknownCursor(id))?, context.shared.searches.clone());
     let write = move |reply: &mut Reply| {
         reply.array(2);
         cursor.table.reply_next(count.filter(|count| *count > 0).unwrap_or(cursor.count), reply);
@@ -24,11 +24,12 @@ pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut Comman
             reply.integer(0);
         } else {
             reply.integer(id.cast_signed());
-            shared.searches.put_back_cursor(id, cursor);
+            searches.put_back_cursor(id, cursor);
         }
     };
     // The work is dropped only when the node stops.
-    let reply = compute_reply(write, context.shared, context.session).await.ok_or(WireError::ClusterDown)?;
+    let reply =
+        compute_reply(write, &context.shared.reply_limits(), context.session).await.ok_or(WireError::ClusterDown)?;
     append_long(context.reply, reply.into_bytes()).await;
     Ok(())
 }
@@ -42,7 +43,8 @@ pub(super) async fn delete(call: Call<'_>, catalog: &Catalog, context: &mut Comm
 
 /// § The user's access to the index is checked at each read, since it may have been withdrawn.
 fn take(call: Call<'_>, catalog: &Catalog, context: &CommandContext<'_>) -> Result<(u64, Option<Cursor>), Failure> {
-    let (id, index) = (number(&call.args[3])?, call.find(&call.args[2], catalog, context.shared, context.session)?);
+    let (id, index) =
+        (number(&call.args[3])?, call.find(&call.args[2], catalog, &context.shared.access(), context.session)?);
     Ok((id, context.shared.searches.take_cursor(id, &context.session.client.user(), &index.definition)))
 }
 

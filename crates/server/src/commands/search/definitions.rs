@@ -19,7 +19,7 @@ use crate::client::Session;
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure, Named, decode};
 use crate::per_group::{IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
-use crate::state::Shared;
+use crate::state::{Executor, LocalNode};
 
 /// How long a change waits behind other clients' changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -33,31 +33,31 @@ pub(super) async fn create(call: Call<'_>, catalog: &Catalog, context: &mut Comm
         return Err(IndexError::Database.into());
     }
     let definition = Definition::parse(&call.args.iter().skip(1).collect::<Vec<_>>())?;
-    call.check(&definition, PrefixAccess::Read, context.shared, context.session)?;
+    call.check(&definition, PrefixAccess::Read, &context.shared.access(), context.session)?;
     // Libraries send FT.CREATE at every start. That costs no entry, and works without a quorum.
     if catalog.find(&definition.name).is_some() {
         return Err(SearchError::IndexExists.into());
     }
-    let words = admit(&definition, context.shared)?;
-    change(IndexEdit::Create { words }, context.shared).await.map(|()| context.reply.ok())
+    let words = admit(&definition, &context.shared.local)?;
+    change(IndexEdit::Create { words }, &context.shared.executor()).await.map(|()| context.reply.ok())
 }
 
 pub(super) async fn alter(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
-    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
-    call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
+    let index = call.find(&call.args[1], catalog, &context.shared.access(), context.session)?;
+    call.check(&index.definition, PrefixAccess::ReadWrite, &context.shared.access(), context.session)?;
     let altered = index.definition.with_fields(&call.args.iter().skip(2).collect::<Vec<_>>())?;
-    let words = admit(&altered, context.shared)?;
-    change(IndexEdit::Alter { id: index.id.0, words }, context.shared).await.map(|()| context.reply.ok())
+    let words = admit(&altered, &context.shared.local)?;
+    change(IndexEdit::Alter { id: index.id.0, words }, &context.shared.executor()).await.map(|()| context.reply.ok())
 }
 
 /// The words to store, unless a path is malformed or the node refuses writes for lack of memory.
-fn admit(definition: &Definition, shared: &Shared) -> Result<Vec<Bytes>, WireError> {
+fn admit(definition: &Definition, local: &LocalNode) -> Result<Vec<Bytes>, WireError> {
     if definition.key_type == KeyType::Json {
         definition.identifiers().try_for_each(check_index_path)?;
     }
     let words = definition.to_words();
     let bytes = words.iter().map(|word| word.len() as u64).sum();
-    if shared.lacks_memory(bytes) { Err(WireError::OutOfMemory) } else { Ok(words) }
+    if local.lacks_memory(bytes) { Err(WireError::OutOfMemory) } else { Ok(words) }
 }
 
 /// § With DD the definition is dropped last, so the command can be repeated after any failure.
@@ -67,19 +67,19 @@ pub(super) async fn drop_index(
     context: &mut CommandContext<'_>,
     may_have_deleted: &mut bool,
 ) -> Result<(), Failure> {
-    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
-    call.check(&index.definition, PrefixAccess::ReadWrite, context.shared, context.session)?;
+    let index = call.find(&call.args[1], catalog, &context.shared.access(), context.session)?;
+    call.check(&index.definition, PrefixAccess::ReadWrite, &context.shared.access(), context.session)?;
     match call.args.iter().skip(2).collect::<Vec<_>>()[..] {
         // Older releases of redis-py send an empty word in place of DD.
         [] | [b""] => (),
         [word] if word.eq_ignore_ascii_case(b"dd") => {
-            check_indexes_can_be_dropped(context.shared).await?;
+            check_indexes_can_be_dropped(&context.shared.local).await?;
             delete_keys(call, &index, catalog, context, may_have_deleted).await?;
         }
         [word] => return Err(SearchError::UnknownArgument(WireError::echo(word)).into()),
         _ => return Err(WireError::WrongArity(call.row.name).into()),
     }
-    change(IndexEdit::Drop { id: index.id.0 }, context.shared).await.map(|()| context.reply.ok())
+    change(IndexEdit::Drop { id: index.id.0 }, &context.shared.executor()).await.map(|()| context.reply.ok())
 }
 
 async fn delete_keys(
@@ -91,15 +91,15 @@ async fn delete_keys(
 ) -> Result<(), Failure> {
     let mut rounds_left = None;
     while rounds_left != Some(0) {
-        let answers = call.ask(index, QueryKind::Keys(DELETED_COUNT_MAX), catalog, shared, session).await?;
-        call.check(&index.definition, PrefixAccess::ReadWrite, shared, session)?;
+        let answers = call.ask(index, QueryKind::Keys(DELETED_COUNT_MAX), catalog, &shared.executor(), session).await?;
+        call.check(&index.definition, PrefixAccess::ReadWrite, &shared.access(), session)?;
         let parts: Vec<Part> = decode(answers)?;
         let keys: Vec<&[u8]> = parts.iter().flat_map(|part| &part.rows).map(|row| &row.key[..]).collect();
         let total: u64 = parts.iter().map(|part| part.total).sum();
         if !keys.is_empty() {
             // Indexes cover database 0, whichever the client has selected.
             let selected = std::mem::take(&mut session.database);
-            let deleted = unlink(&keys, shared, session).await;
+            let deleted = unlink(&keys, &shared.executor(), session).await;
             session.database = selected;
             *may_have_deleted |= matches!(deleted, Ok(()) | Err(WireError::Index(IndexError::DeletionUnknown)));
             deleted?;
@@ -112,13 +112,13 @@ async fn delete_keys(
     Err(IndexError::StillWritten.into())
 }
 
-async fn unlink(keys: &[&[u8]], shared: &Arc<Shared>, session: &mut Session) -> Result<(), WireError> {
+async fn unlink(keys: &[&[u8]], executor: &Executor<'_>, session: &mut Session) -> Result<(), WireError> {
     let row = kvorum_command::table::lookup(b"unlink").expect("the table has this command");
     let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
     let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
     let words =
         |slots: SlotSet| Merge::Sum.part(&args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
-    match write_slots::<Bytes>(shared, session, (row, &args), slots, words).await {
+    match write_slots::<Bytes>(executor, session, (row, &args), slots, words).await {
         Ok(_) => Ok(()),
         Err(WriteError::Refused(error)) => Err(error),
         Err(WriteError::Unknown) => Err(IndexError::DeletionUnknown.into()),
@@ -134,15 +134,16 @@ pub(super) async fn set_alias(
     if catalog.find(name).is_none() || aliases.contains_key(name) {
         return Err(IndexError::AliasTarget.into());
     }
-    let (id, alias) = (call.find(name, catalog, shared, session)?.id.0, Bytes::copy_from_slice(&call.args[1]));
+    let (id, alias) =
+        (call.find(name, catalog, &shared.access(), session)?.id.0, Bytes::copy_from_slice(&call.args[1]));
     let edit = if call.command == SearchCommand::AliasUpdate && aliases.contains_key(&alias) {
         // § The alias is taken from its present index, so the user needs access to that index too.
-        call.find(&alias, catalog, shared, session)?;
+        call.find(&alias, catalog, &shared.access(), session)?;
         IndexEdit::UpdateAlias { alias, id }
     } else {
         IndexEdit::AddAlias { alias, id }
     };
-    match change(edit, shared).await {
+    match change(edit, &shared.executor()).await {
         Err(Failure::Search(SearchError::IndexExists)) => Err(IndexError::AliasIsIndex.into()),
         Err(Failure::Wire(WireError::Index(IndexError::AliasExists))) if call.command == SearchCommand::AliasUpdate => {
             Err(Failure::Outdated(0))
@@ -157,8 +158,10 @@ pub(super) async fn delete_alias(
     context: &mut CommandContext<'_>,
 ) -> Result<(), Failure> {
     let (alias, _) = catalog.stored().aliases().get_key_value(&call.args[1]).ok_or(IndexError::UnknownAlias)?;
-    let id = call.find(alias, catalog, context.shared, context.session)?.id.0;
-    change(IndexEdit::DeleteAlias { alias: alias.clone(), id }, context.shared).await.map(|()| context.reply.ok())
+    let id = call.find(alias, catalog, &context.shared.access(), context.session)?.id.0;
+    change(IndexEdit::DeleteAlias { alias: alias.clone(), id }, &context.shared.executor())
+        .await
+        .map(|()| context.reply.ok())
 }
 
 pub(super) fn list(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) {
@@ -172,8 +175,8 @@ pub(super) fn list(call: Call<'_>, catalog: &Catalog, context: &mut CommandConte
 }
 
 pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
-    let index = call.find(&call.args[1], catalog, context.shared, context.session)?;
-    let answers = call.ask(&index, QueryKind::Report, catalog, context.shared, context.session).await?;
+    let index = call.find(&call.args[1], catalog, &context.shared.access(), context.session)?;
+    let answers = call.ask(&index, QueryKind::Report, catalog, &context.shared.executor(), context.session).await?;
     let (mut stats, mut stale_count, mut groups) = (IndexStats::default(), 0, BTreeSet::new());
     let mut is_suspended = false;
     for answer in &answers {
@@ -192,33 +195,33 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
 }
 
 /// § Refuses a flush or a DD whose indexes could not be dropped, while an error still means that nothing has happened.
-pub(crate) async fn check_indexes_can_be_dropped(shared: &Shared) -> Result<(), WireError> {
+pub(crate) async fn check_indexes_can_be_dropped(local: &LocalNode) -> Result<(), WireError> {
     // A standby refuses the flush itself.
-    if !has_indexes(shared).await || shared.replication.replicas.newest_topology().is_read_only() {
+    if !has_indexes(local).await || local.replication.replicas.newest_topology().is_read_only() {
         return Ok(());
     }
-    let checked = shared.replication.settings.check_meta_quorum().await;
+    let checked = local.replication.settings.check_meta_quorum().await;
     checked.map_err(|reason| IndexError::NoQuorum(reason.into()).into())
 }
 
-async fn has_indexes(shared: &Shared) -> bool {
-    shared.replication.replicas.newest_topology().level() >= SEARCH_LEVEL
-        && shared.replication.settings.catalog().await.stored().iter().len() > 0
+async fn has_indexes(local: &LocalNode) -> bool {
+    local.replication.replicas.newest_topology().level() >= SEARCH_LEVEL
+        && local.replication.settings.catalog().await.stored().iter().len() > 0
 }
 
 /// Drops every definition, as Redis does after FLUSHALL and after FLUSHDB in database 0. A cluster without indexes
 /// needs no quorum of the meta group for this.
-pub(crate) async fn drop_all_indexes(shared: &Shared) -> Result<(), WireError> {
-    if !has_indexes(shared).await {
+pub(crate) async fn drop_all_indexes(executor: &Executor<'_>) -> Result<(), WireError> {
+    if !has_indexes(executor.local).await {
         return Ok(());
     }
-    let dropped = change(IndexEdit::DropAll, shared).await;
+    let dropped = change(IndexEdit::DropAll, executor).await;
     dropped.map_err(|failure| IndexError::KeptAfterFlush(failure.to_string()).into())
 }
 
 /// Makes a change on behalf of a followed Redis. False if it has to be tried again.
-pub async fn replay_index_edit(edit: IndexEdit, shared: &Shared) -> Result<bool, String> {
-    match change(edit, shared).await {
+pub async fn replay_index_edit(edit: IndexEdit, executor: &Executor<'_>) -> Result<bool, String> {
+    match change(edit, executor).await {
         Ok(()) => Ok(true),
         Err(
             Failure::Outdated(_)
@@ -231,14 +234,14 @@ pub async fn replay_index_edit(edit: IndexEdit, shared: &Shared) -> Result<bool,
     }
 }
 
-async fn change(edit: IndexEdit, shared: &Shared) -> Result<(), Failure> {
+async fn change(edit: IndexEdit, executor: &Executor<'_>) -> Result<(), Failure> {
     // § Checked here as well as at apply, because the change itself has to fit into the meta group's log.
     if edit.bytes() > INDEXES_BYTES_MAX {
         return Err(IndexError::TooLarge.into());
     }
-    let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.searches.changing.acquire()).await;
+    let turn = tokio::time::timeout(TURN_WAIT_MAX, executor.searches.changing.acquire()).await;
     let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
-    let Err(error) = shared.replication.settings.change_indexes(edit).await else { return Ok(()) };
+    let Err(error) = executor.local.replication.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
         IndexChangeError::Level(current) => WireError::FeatureLevel { needed: SEARCH_LEVEL, current }.into(),
         IndexChangeError::ReadOnly => WireError::Following.into(),

@@ -16,7 +16,7 @@ use kvorum_search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Req
 use crate::client::{Session, compute_reply, offload_if_long};
 use crate::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
 use crate::per_group::{QueryKind, borrowed, query_time_max};
-use crate::state::{Cursor, Shared};
+use crate::state::{Cursor, Executor, Searches};
 
 /// The limit on the words of a query, or of all queries of a transaction. They are sent to every group.
 const QUERY_BYTES_MAX: usize = 32 << 20;
@@ -41,7 +41,7 @@ enum Parts {
 pub(super) async fn answer_all(
     calls: &[Call<'_>],
     catalog: &Catalog,
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
 ) -> Result<Vec<Reply>, Failure> {
     if calls.iter().map(|call| call.args.span()).sum::<usize>() > QUERY_BYTES_MAX {
@@ -49,7 +49,7 @@ pub(super) async fn answer_all(
     }
     let (began, mut plans) = (Boottime::now(), Vec::new());
     for call in calls {
-        plans.push(plan(call, catalog, shared, session).await);
+        plans.push(plan(call, catalog, executor, session).await);
         tokio::task::consume_budget().await;
     }
     let mut asked = Vec::new();
@@ -57,14 +57,14 @@ pub(super) async fn answer_all(
         asked.extend(plan.iter().map(|(index, kind, _)| (*call, index, kind.clone())));
     }
     let (answers, _room) =
-        if asked.is_empty() { Default::default() } else { ask_together(asked, catalog, shared, session).await? };
+        if asked.is_empty() { Default::default() } else { ask_together(asked, catalog, executor, session).await? };
     let (query_count, mut answers, mut replies) = (answers.len(), answers.into_iter(), Vec::new());
     let mut bytes_left = REPLY_BYTES_MAX;
     for plan in plans {
         let reply = match plan {
             Ok((index, _, merge)) => {
                 let answers = answers.next().expect("each query has its answers");
-                finish(merge, index.definition, answers, shared, session).await
+                finish(merge, index.definition, answers, executor, session).await
             }
             Err(failure) => Err(failure),
         };
@@ -75,7 +75,7 @@ pub(super) async fn answer_all(
         replies.push(reply.unwrap_or_else(|failure| refusal(&failure, session)));
         tokio::task::consume_budget().await;
     }
-    shared.searches.count_queries(query_count, Boottime::now().saturating_since(began));
+    executor.searches.count_queries(query_count, Boottime::now().saturating_since(began));
     Ok(replies)
 }
 
@@ -89,13 +89,13 @@ pub(super) fn refusal(failure: &Failure, session: &Session) -> Reply {
 async fn plan(
     call: &Call<'_>,
     catalog: &Catalog,
-    shared: &Shared,
+    executor: &Executor<'_>,
     session: &Session,
 ) -> Result<(Named, QueryKind, Merge), Failure> {
-    let index = call.find(&call.args[1], catalog, shared, session)?;
+    let index = call.find(&call.args[1], catalog, &executor.access, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
     let (command, definition) = (call.command, index.definition.clone());
-    let may_fold = shared.replication.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
+    let may_fold = executor.local.replication.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
@@ -118,10 +118,10 @@ async fn finish(
     merge: Merge,
     definition: Arc<Definition>,
     answers: Answers,
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &Session,
 ) -> Result<Reply, Failure> {
-    let (answers, node, user) = (answers?, shared.clone(), session.client.user());
+    let (answers, searches, user) = (answers?, executor.searches.clone(), session.client.user());
     // The stages of an aggregate can take long even for few rows.
     let is_long =
         matches!(merge, Merge::Aggregate(..)) || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
@@ -129,7 +129,7 @@ async fn finish(
         let written = match merge {
             Merge::Search(request) => reply_search(&request, answers, reply),
             Merge::Aggregate(aggregation, parts) => {
-                reply_aggregate(&aggregation, (answers, parts), (user, definition), &node, reply)
+                reply_aggregate(&aggregation, (answers, parts), (user, definition), &searches, reply)
             }
             Merge::TagValues => reply_tag_values(answers, reply),
         };
@@ -140,7 +140,7 @@ async fn finish(
     };
     if is_long {
         // The work is dropped only when the node stops.
-        return Ok(compute_reply(write, shared, session).await.ok_or(WireError::ClusterDown)?);
+        return Ok(compute_reply(write, &executor.limits, session).await.ok_or(WireError::ClusterDown)?);
     }
     let mut reply = Reply::new(session.protocol);
     write(&mut reply);
@@ -159,12 +159,12 @@ fn reply_aggregate(
     aggregation: &Aggregation,
     (answers, parts): (Vec<Bytes>, Parts),
     (user, definition): (Bytes, Arc<Definition>),
-    shared: &Shared,
+    searches: &Searches,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let (request, began) = (aggregation.request(), Boottime::now());
     let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-    let memory = &Purse::new(&shared.searches.ledger);
+    let memory = &Purse::new(&searches.ledger);
     let budget = &Budget { is_over: &is_over, memory };
     let mut table = match parts {
         Parts::Rows => aggregation.run(request.merge(decode(answers)?), budget)?,
@@ -181,9 +181,7 @@ fn reply_aggregate(
     let idle_time_max = Duration::from_millis(options.idle_ms_max);
     let id = match table.is_empty() {
         true => 0,
-        false => {
-            shared.searches.open_cursor(Cursor { table, user, definition, count: options.count, idle_time_max })?
-        }
+        false => searches.open_cursor(Cursor { table, user, definition, count: options.count, idle_time_max })?,
     };
     reply.integer(id.cast_signed());
     Ok(())

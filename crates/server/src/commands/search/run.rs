@@ -10,7 +10,7 @@ use crate::client::{Queued, Session, append_long};
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure};
 use crate::commands::search::{cursors, definitions, queries};
-use crate::state::Shared;
+use crate::state::{Executor, LocalNode};
 
 /// How often a command is tried while its index keeps changing.
 const ATTEMPT_COUNT_MAX: usize = 8;
@@ -19,10 +19,10 @@ const TRANSACTION_SEARCH_COUNT_MAX: usize = 1024;
 
 pub(crate) async fn run(command: SearchCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let row = kvorum_command::table::resolve(args).expect("the request was resolved before");
-    let (call, mut attempts) = (Call { command, row, args: *args }, Attempts::begin(context.shared).await);
+    let (call, mut attempts) = (Call { command, row, args: *args }, Attempts::begin(&context.shared.local).await);
     let mut may_have_deleted = false;
     while let Err(failure) = answer(call, &attempts.catalog, context, &mut may_have_deleted).await {
-        if !attempts.goes_on(&failure, context.shared).await {
+        if !attempts.goes_on(&failure, &context.shared.local).await {
             // § Clients take any other error to mean that nothing has happened, in this attempt or an earlier one.
             let text = failure.to_string();
             let text = if may_have_deleted { IndexError::DropUnfinished(text).to_string() } else { text };
@@ -49,7 +49,7 @@ async fn answer(
         SearchCommand::CursorRead => cursors::read(call, catalog, context).await?,
         SearchCommand::CursorDelete => cursors::delete(call, catalog, context).await?,
         SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::TagValues => {
-            for reply in queries::answer_all(&[call], catalog, context.shared, context.session).await? {
+            for reply in queries::answer_all(&[call], catalog, &context.shared.executor(), context.session).await? {
                 append_long(context.reply, reply.into_bytes()).await;
             }
         }
@@ -82,15 +82,15 @@ pub(crate) fn check_queued_search(row: &Row, queued: &[Queued], session: &Sessio
 /// each group. The other commands, such as FT.INFO, are left to [`run`].
 pub(crate) async fn search_together(
     commands: &[Queued],
-    shared: &Arc<Shared>,
+    executor: &Executor<'_>,
     session: &mut Session,
 ) -> Vec<Option<Reply>> {
     let calls: Vec<Call<'_>> = commands.iter().filter_map(query_of).collect();
-    let mut attempts = Attempts::begin(shared).await;
+    let mut attempts = Attempts::begin(executor.local).await;
     let replies = loop {
-        match queries::answer_all(&calls, &attempts.catalog, shared, session).await {
+        match queries::answer_all(&calls, &attempts.catalog, executor, session).await {
             Ok(replies) => break replies,
-            Err(failure) if attempts.goes_on(&failure, shared).await => (),
+            Err(failure) if attempts.goes_on(&failure, executor.local).await => (),
             Err(failure) => break calls.iter().map(|_| queries::refusal(&failure, session)).collect(),
         }
     };
@@ -111,15 +111,15 @@ struct Attempts {
 }
 
 impl Attempts {
-    async fn begin(shared: &Shared) -> Self {
-        Self { catalog: shared.replication.settings.catalog().await, count: 1 }
+    async fn begin(local: &LocalNode) -> Self {
+        Self { catalog: local.replication.settings.catalog().await, count: 1 }
     }
 
     /// Whether there is to be another attempt after this failure.
-    async fn goes_on(&mut self, failure: &Failure, shared: &Shared) -> bool {
+    async fn goes_on(&mut self, failure: &Failure, local: &LocalNode) -> bool {
         if let Failure::Outdated(version) = failure
             && self.count < ATTEMPT_COUNT_MAX
-            && let Some(catalog) = shared.replication.settings.catalog_from(*version).await
+            && let Some(catalog) = local.replication.settings.catalog_from(*version).await
         {
             *self = Self { catalog, count: self.count + 1 };
             return true;

@@ -19,8 +19,8 @@ use kvorum_runtime::ledger::{Balance, Grant};
 use tokio::time::Instant;
 
 use crate::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
-use crate::state::clients::{Client, Signal};
-use crate::state::shared::Shared;
+use crate::state::clients::{Client, Clients, Signal};
+use crate::stats::Stats;
 
 /// The time between reviews while less than half of the budget is in use.
 const CALM_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,18 +66,18 @@ struct Holder {
 
 impl Eviction {
     /// Returns the time until the next review.
-    pub fn review(&mut self, shared: &Shared) -> Duration {
-        let (budget, now) = (&shared.clients.budget, Instant::now());
+    pub fn review(&mut self, clients: &Clients, stats: &Stats) -> Duration {
+        let (budget, now) = (&clients.budget, Instant::now());
         let (ungranted_bytes, granted_bytes) = (budget.ungranted_bytes(), budget.granted_bytes.load(Relaxed));
         self.recorded.get_or_insert_with(|| budget.room.new_grant()).record(ungranted_bytes as u64);
         let balance = budget.room.review(ungranted_bytes + granted_bytes);
         let is_short = budget.room.is_awaited.swap(false, Relaxed) || balance.is_low();
         let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
         let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.room.is_tight()) && bytes + granted_bytes > 0);
-        self.observe(if is_crowded { shared.clients.with_stand_ins() } else { Vec::new() }, now);
+        self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, now);
         self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
         if is_short {
-            self.close_stalled(balance, now, shared);
+            self.close_stalled(balance, now, clients, stats);
         }
         let is_contended = budget.is_contended.swap(false, Relaxed);
         let (protected, mut others): (Vec<_>, Vec<_>) =
@@ -104,11 +104,8 @@ impl Eviction {
         let is_stuck = first.is_some_and(|holder| holder.client.account.peer_waits.load(Relaxed) > 0);
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
         if self.stuck_since.take_if(|since| now >= *since + PASS_INTERVAL).is_some() {
-            let waiting = shared
-                .clients
-                .with_stand_ins()
-                .into_iter()
-                .filter(|client| client.account.room_waits.load(Relaxed) > 0);
+            let waiting =
+                clients.with_stand_ins().into_iter().filter(|client| client.account.room_waits.load(Relaxed) > 0);
             let next = waiting.max_by_key(|client| (client.account.bytes(), std::cmp::Reverse(client.id)));
             next.into_iter().for_each(|client| client.account.has_pass.store(true, Relaxed));
         }
@@ -120,15 +117,15 @@ impl Eviction {
                     break;
                 }
                 left = left.saturating_sub(holder.bytes);
-                holder.evict(shared);
+                holder.evict(stats);
             }
         }
         if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
     }
 
     /// CLIENT NO-EVICT protects a client until the clients have taken all that the node can spare.
-    fn close_stalled(&self, balance: Balance, now: Instant, shared: &Shared) {
-        let is_exhausted = shared.clients.budget.is_exhausted();
+    fn close_stalled(&self, balance: Balance, now: Instant, clients: &Clients, stats: &Stats) {
+        let is_exhausted = clients.budget.is_exhausted();
         let stalled = self.holders.iter().filter(|Holder { client, paced, .. }| {
             now >= *paced + STALL_MAX
                 && !client.is_killed()
@@ -140,7 +137,7 @@ impl Eviction {
             let bytes = holder.bytes.max(account.granted_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
                 + if holder.has_unread() { SOCKET_BYTES } else { 0 };
             if (kept_bytes + bytes) as u64 > balance.working_bytes / STALLED_PART {
-                holder.evict(shared);
+                holder.evict(stats);
             } else {
                 kept_bytes += bytes;
             }
@@ -202,10 +199,10 @@ impl Holder {
         account.is(Activity::Paused) || (account.is(Activity::Idle) && account.bytes_in(Buffer::Output) > 0)
     }
 
-    fn evict(&self, shared: &Shared) {
+    fn evict(&self, stats: &Stats) {
         tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients or the memory limit");
-        shared.stats.evicted_clients.fetch_add(1, Relaxed);
-        shared.stats.node.evicted_clients.increment(1);
+        stats.evicted_clients.fetch_add(1, Relaxed);
+        stats.node.evicted_clients.increment(1);
         self.client.send(Signal::Kill);
     }
 }

@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use crate::state::clients::{Client, ClientFilter};
 use crate::state::feeds::counts::Counts;
 use crate::state::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
-use crate::state::shared::Shared;
 use crate::state::tracker::{author_of, invalidation};
+use crate::state::{Messaging, node_of_client};
 
 /// A feed without an update for so long is dropped although its link is up: its origin is in cluster mode now.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
@@ -130,7 +130,7 @@ impl RemoteListeners {
         self.feeds.read().values().try_for_each(|feed| visit(&feed.counts))
     }
 
-    /// For the response to a forwarded request, once the request has run. See [`Shared::catch_up`].
+    /// For the response to a forwarded request, once the request has run. See [`Relay::catch_up`](super::Relay::catch_up).
     pub fn mark(&self, origin: NodeId) -> FeedMark {
         if !self.has_subscribers() && !self.has_trackers() && !self.has_monitors() {
             return FeedMark::default();
@@ -140,7 +140,7 @@ impl RemoteListeners {
     }
 
     /// Sends each origin what its clients need. A notification is a channel and a message.
-    pub fn report(&self, observations: &[Observation], notifications: &[(Bytes, Bytes)], shared: &Shared) {
+    pub fn report(&self, observations: &[Observation], notifications: &[(Bytes, Bytes)], messaging: &Messaging<'_>) {
         if !self.has_trackers() && (notifications.is_empty() || !self.has_subscribers()) {
             return;
         }
@@ -156,7 +156,7 @@ impl RemoteListeners {
                 add(FeedItem::Notification { channel, message });
             }
             if feed.interests.tracking {
-                observations.iter().for_each(|observation| feed.translate(observation, shared, &mut add));
+                observations.iter().for_each(|observation| feed.translate(observation, messaging, &mut add));
             }
             if !items.is_empty() {
                 self.send_for_clients(feed, &items);
@@ -175,12 +175,12 @@ impl RemoteListeners {
     }
 
     /// Puts an origin's update in force, and answers it.
-    pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, shared: &Shared) {
+    pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, messaging: &Messaging<'_>) {
         let mut feeds = self.feeds.write();
         let ledger = self.replication.replicas.ledger();
         let follows = |feed: &Feed| feed.id == header.feed && feed.update_count + 1 == header.number;
         if !feeds.get(&from).is_some_and(follows) {
-            feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(shared));
+            feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(messaging));
             if header.number != 1 {
                 self.sum_up(&feeds);
                 FeedHeader { kind: RecordKind::Refusal, ..header }.send(from, &[], &self.replication);
@@ -193,7 +193,7 @@ impl RemoteListeners {
         if items.iter().any(|item| matches!(item, FeedItem::Count { count: 1.., .. })) {
             feed.counts.check_room(ledger);
         }
-        items.into_iter().filter_map(|item| feed.apply(item, shared)).for_each(|item| item.append_to(&mut answers));
+        items.into_iter().filter_map(|item| feed.apply(item, messaging)).for_each(|item| item.append_to(&mut answers));
         if feed.counts.take_renewal(ledger) && self.replication.replicas.topology().level() >= FeedItem::Recount.level()
         {
             FeedItem::Recount.append_to(&mut answers);
@@ -211,16 +211,16 @@ impl RemoteListeners {
     /// Drops the feeds of origins that have gone, and tells the others of targets that have.
     ///
     /// § A target drops all keys when its origin falls silent, because invalidations for it may be held up there.
-    pub fn sweep(&self, reachable: &BTreeSet<NodeId>, shared: &Shared) {
+    pub fn sweep(&self, reachable: &BTreeSet<NodeId>, messaging: &Messaging<'_>) {
         if self.feeds.read().is_empty() {
             return;
         }
         let mut feeds = self.feeds.write();
         feeds.retain(|origin, feed| {
             let silence = feed.updated_at.elapsed();
-            let is_kept = reachable.contains(origin) && silence < ABANDONED_AFTER.max(shared.feed_lag_max());
-            if (!is_kept || silence > shared.feed_lag_max()) && !std::mem::replace(&mut feed.is_silent, true) {
-                feed.invalidate_targets(shared);
+            let is_kept = reachable.contains(origin) && silence < ABANDONED_AFTER.max(messaging.feed_lag_max());
+            if (!is_kept || silence > messaging.feed_lag_max()) && !std::mem::replace(&mut feed.is_silent, true) {
+                feed.invalidate_targets(messaging);
             }
             let mut items = Vec::new();
             let gone = feed.targets.extract_if(.., |_, client| client.strong_count() == 0);
@@ -273,7 +273,7 @@ impl Feed {
     }
 
     /// Applies one item of an update, and returns the answer to it.
-    fn apply(&mut self, item: FeedItem<'_>, shared: &Shared) -> Option<FeedItem<'static>> {
+    fn apply(&mut self, item: FeedItem<'_>, messaging: &Messaging<'_>) -> Option<FeedItem<'static>> {
         match item {
             FeedItem::Probe(probe) => {
                 self.interests = probe.interests;
@@ -289,11 +289,11 @@ impl Feed {
                 None
             }
             // Only in plain mode are the ids of clients unique in the cluster.
-            FeedItem::Find(_) if shared.config.cluster_enabled => None,
-            FeedItem::Find(id) => self.target(id, shared).map(|_| FeedItem::Found(id)),
+            FeedItem::Find(_) if messaging.local.config.cluster_enabled => None,
+            FeedItem::Find(id) => self.target(id, messaging).map(|_| FeedItem::Found(id)),
             FeedItem::Invalidate { target, keys } => {
-                let Some(client) = self.target(target, shared) else { return Some(FeedItem::Gone(target)) };
-                client.push(&mut invalidation(&shared.parameters, keys.as_deref()).push);
+                let Some(client) = self.target(target, messaging) else { return Some(FeedItem::Gone(target)) };
+                client.push(&mut invalidation(&messaging.local.parameters, keys.as_deref()).push);
                 None
             }
             FeedItem::Found(_)
@@ -307,12 +307,12 @@ impl Feed {
     }
 
     /// Passes on what the origin's tracker needs of an observation.
-    fn translate(&self, observation: &Observation, shared: &Shared, add: &mut impl FnMut(FeedItem<'_>)) {
+    fn translate(&self, observation: &Observation, messaging: &Messaging<'_>, add: &mut impl FnMut(FeedItem<'_>)) {
         match observation {
             // § A client's node may be missing from this node's topology if it is new. Sending its reads is harmless,
             // because an origin ignores the reads of other nodes' clients.
             Observation::Read { client, keys }
-                if shared.node_of_client(*client).is_none_or(|node| node == self.origin) =>
+                if node_of_client(*client, messaging.local).is_none_or(|node| node == self.origin) =>
             {
                 keys.iter().for_each(|key| add(FeedItem::Read { client: *client, key }));
             }
@@ -326,18 +326,18 @@ impl Feed {
     }
 
     /// This node's client with this id, which is a target from now on.
-    fn target(&mut self, id: u64, shared: &Shared) -> Option<Arc<Client>> {
+    fn target(&mut self, id: u64, messaging: &Messaging<'_>) -> Option<Arc<Client>> {
         if let Some(known) = self.targets.get(&id) {
             return known.upgrade();
         }
         let client =
-            shared.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop()?;
+            messaging.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop()?;
         self.targets.insert(id, Arc::downgrade(&client));
         Some(client)
     }
 
-    fn invalidate_targets(&self, shared: &Shared) {
-        let mut push = invalidation(&shared.parameters, None).push;
+    fn invalidate_targets(&self, messaging: &Messaging<'_>) {
+        let mut push = invalidation(&messaging.local.parameters, None).push;
         self.targets.values().filter_map(Weak::upgrade).for_each(|client| client.push(&mut push));
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 use crate::state::clients::Client;
 use crate::state::feeds::listeners::FeedMark;
 use crate::state::feeds::records::FeedItem;
-use crate::state::shared::Shared;
+use crate::state::{LocalNode, Tracker};
 
 /// Redirected invalidations that may wait for one peer. Beyond this, the targets there drop all keys.
 const REDIRECTED_BYTES_MAX: usize = 16 << 20;
@@ -86,57 +86,50 @@ impl Relay {
     pub fn take_outbox(&self) -> Outbox {
         std::mem::take(&mut self.outbox.lock())
     }
-}
-
-impl Drop for StartingTracker<'_> {
-    fn drop(&mut self) {
-        self.0.starting_count.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
-impl Shared {
-    /// A feed whose echoes are later than this counts as interrupted.
-    pub fn feed_lag_max(&self) -> Duration {
-        self.config.election_timeout_max() + Relay::INTERVAL
-    }
 
     /// In plain mode, waits until the responsive peers know this node's subscriptions, trackers and monitors.
-    pub async fn tell_peers(&self) {
-        if self.config.cluster_enabled || self.replication.replicas.topology().is_one_process() {
+    pub async fn tell_peers(&self, local: &LocalNode) {
+        if local.config.cluster_enabled || local.replication.replicas.topology().is_one_process() {
             return;
         }
-        let (ticket, mut echoed) = (self.relay.drawn.fetch_add(1, Ordering::AcqRel) + 1, self.relay.echoed.subscribe());
-        self.relay.wake.notify_one();
+        let (ticket, mut echoed) = (self.drawn.fetch_add(1, Ordering::AcqRel) + 1, self.echoed.subscribe());
+        self.wake.notify_one();
         let _ = tokio::time::timeout(Relay::WAIT_MAX, echoed.wait_for(|echoed| *echoed >= ticket)).await;
     }
 
     /// In plain mode, the other node that has a client with this id. Invalidations can then be redirected to the
     /// client.
-    pub async fn find_target(&self, id: u64) -> Option<NodeId> {
-        if self.config.cluster_enabled {
+    pub async fn find_target(&self, id: u64, local: &LocalNode) -> Option<NodeId> {
+        if local.config.cluster_enabled {
             return None;
         }
-        FeedItem::Find(id).append_to(&mut self.relay.outbox.lock().for_all);
-        self.tell_peers().await;
-        self.relay.targets.lock().get(&id).copied()
+        FeedItem::Find(id).append_to(&mut self.outbox.lock().for_all);
+        self.tell_peers(local).await;
+        self.targets.lock().get(&id).copied()
     }
 
     /// Call this with the leader's mark before the response to a forwarded request is used. Waits until the request's
     /// invalidations, notifications and MONITOR lines are in the mailboxes, as they would be at the leader.
     ///
     /// § If the leader does not report to this node's tracker, the client drops all keys after its replies.
-    pub async fn catch_up(&self, leader: NodeId, mark: FeedMark, client: &Client) {
+    pub async fn catch_up(&self, leader: NodeId, mark: FeedMark, client: &Client, tracker: &Tracker) {
         let is_behind = |all: &SortedMap<NodeId, FeedProgress>| {
             all.get(&leader).is_some_and(|known| known.mark.feed == mark.feed && known.mark.number < mark.number)
         };
-        let progress = &self.relay.progress;
+        let progress = &self.progress;
         if mark.number > 0 && is_behind(&progress.borrow()) {
             let mut changes = progress.subscribe();
             let _ = tokio::time::timeout(Relay::WAIT_MAX, changes.wait_for(|all| !is_behind(all))).await;
         }
         let is_tracked = || progress.borrow().get(&leader).is_some_and(|known| known.is_tracked);
         if client.switches.tracking.load(Ordering::Relaxed) && !is_tracked() {
-            self.tracker.invalidate_for(client, None);
+            tracker.invalidate_for(client, None);
         }
+    }
+}
+
+impl Drop for StartingTracker<'_> {
+    fn drop(&mut self) {
+        self.0.starting_count.fetch_sub(1, Ordering::AcqRel);
     }
 }
