@@ -5,37 +5,38 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
+//! | `tasks` | starting the services' long-lived tasks |
 //! | `sentinel` | the Sentinel port, which tells clients which node to connect to |
-//! | `net` | accepting clients, reading and writing their sockets |
+//! | `connection` | accepting clients, reading and writing their sockets |
 //! | `remote` | serving the requests that other nodes forward |
-//! | `pipeline` | answering the requests of one socket read, in order |
-//! | `blocking` | blocking commands |
-//! | `batch` | running consecutive reads and writes together |
-//! | `dispatch` | checking and routing one request |
-//! | `evaluate` | running transactions and scripts |
+//! | `execute` | what becomes of a request: pipelines, batches, transactions, scripts and blocking commands |
 //! | `commands` | the commands that a node answers itself |
+//! | `shared` | the owner of all state below, which lends each service its parts |
 //! | `backup` | making an RDB file of the whole cluster |
 //! | `per_group` | commands over several groups, group by group |
-//! | `pubsub` | publishing across the cluster, and the routing of shard channels |
-//! | `leader` | finding a group's leader, forwarding to it, and trying again |
-//! | `client` | one client's session, replies and pushes |
-//! | `state` | what all connections share |
+//! | `forward` | finding a group's leader, forwarding to it, and trying again |
+//! | `resharding`, `search`, `scripts` | what the commands of these subjects keep between requests |
+//! | `session` | what a connection's own task keeps: settings, replies and the open transaction |
+//! | `access` | ACL users, passwords and protected mode |
+//! | `pubsub` | pushes: messages, keyspace notifications, invalidations and MONITOR lines |
+//! | `clients` | the registry of clients, and the limit on their buffers |
 //! | `stats` | counters, rates, the slow log, latency events and hot keys |
+//! | `local_node` | this node's part in the cluster, and its settings |
 //!
 //! # Tasks
 //!
 //! | task in | one per | wakes on | does |
 //! |---|---|---|---|
-//! | `net/listener` | listener | sockets | starts connections |
-//! | `net/connection` | client | its socket | runs pipelines |
-//! | `state/budget/eviction` | node | 100 ms, or 20 ms near the limit | closes the largest stalled clients |
+//! | `connection/listener` | listener | sockets | starts connections |
+//! | `connection/serving` | client | its socket | runs pipelines |
+//! | `clients/budget/eviction` | node | 100 ms, or 20 ms near the limit | closes the largest stalled clients |
 //! | `remote/accept` | node | peers' channels | starts and ends remote sessions |
 //! | `remote/session` | client of another node | its channel | answers calls |
 //! | `sentinel/listener` | Sentinel port | sockets | starts Sentinel connections |
 //! | `sentinel/monitor` | node with that port | leader gossip, 100 ms | chooses the node to name |
 //! | `sentinel/connection` | Sentinel client | its socket, the monitor | tells addresses, sends events |
-//! | `client/notifications` | node | topologies | pushes slot moves to clients |
-//! | `client/demotion` | node | topologies | closes the clients of a cluster that becomes a standby |
+//! | `resharding/notifications` | node | topologies | pushes slot moves to clients |
+//! | `connection/demotion` | node | topologies | closes the clients of a cluster that becomes a standby |
 //! | `pubsub/relay` | node | peers' messages, subscriptions, 100 ms | delivers messages, keeps the feeds |
 //! | `pubsub/shards` | node | routes, a timer | unsubscribes from slots that have left |
 //! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
@@ -48,42 +49,45 @@
 // The futures of a connection nest deeper than the default allows for computing their layout.
 #![recursion_limit = "256"]
 
+mod access;
 mod backup;
-mod batch;
-mod blocking;
-mod client;
+mod clients;
 mod commands;
-mod dispatch;
-mod evaluate;
-mod leader;
-mod net;
+mod connection;
+mod execute;
+mod forward;
+mod local_node;
 mod per_group;
-mod pipeline;
 mod pubsub;
-mod released;
 mod remote;
+mod resharding;
+mod scripts;
+mod search;
 mod sentinel;
-mod state;
+mod session;
+mod shared;
 mod stats;
+mod tasks;
 
+pub use access::Access;
+pub use clients::{Client, ClientFilter, ClientNames, Clients, Diagnostics, Push, Signal};
 pub use commands::{
     REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, replay_index_edit, reset_libraries,
     spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
-pub use net::SimulatedConnection;
-pub use net::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
-pub use pubsub::publish;
-pub use released::{
-    close_clients_on_demotion, end_moved_subscriptions, notify_clients, record_traffic, relay_messages, run_saves,
-};
+pub use connection::SimulatedConnection;
+pub use connection::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
+pub use local_node::LocalNode;
+pub use per_group::Executor;
+pub use pubsub::{Messaging, Source, publish};
 pub use remote::serve_peers;
 pub use sentinel::SentinelListener;
-pub use state::{
-    Access, Client, ClientFilter, ClientNames, Clients, Diagnostics, Executor, LocalNode, Meeting, Messaging, Push,
-    Shared, Signal, Source,
-};
+pub use shared::{Meeting, Shared};
 pub use stats::{KeyName, Stats, TrafficSample};
+pub use tasks::{
+    close_clients_on_demotion, end_moved_subscriptions, notify_clients, record_traffic, relay_messages, run_saves,
+};
 
 #[cfg(test)]
 #[global_allocator]

@@ -12,7 +12,7 @@
 //! | `start.rs` | what a start with a changed file or `requirepass` does to the users |
 //! | `fuzzing.rs` | the properties that the fuzz target checks |
 //!
-//! The meta group stores the users (`topology/users.rs`), and `server/state/users.rs` puts them into force on a node.
+//! The meta group stores the users (`topology/users.rs`), and `server/access/users.rs` puts them into force on a node.
 
 mod commands;
 mod databases;

@@ -5,7 +5,7 @@
 //! origin can ask a later leader for them. `fences` stop a call that its origin has asked about from being proposed
 //! late.
 //!
-//! `group/replica/inquiry.rs` answers the origin's question, and `server/leader/inquiry.rs` asks it.
+//! `group/replica/inquiry.rs` answers the origin's question, and `server/forward/inquiry.rs` asks it.
 //!
 //! A marker holds the call's id, the reads ahead of its last write, and the replies that followers cannot build:
 //! refusals, and those of evaluated transactions and scripts. The id names a *cell*, whose next call replaces the

@@ -1,6 +1,6 @@
 //! Where the time of sampled writes goes: a histogram for each stage, and one for the whole.
 //!
-//! `raft/log/write_trace.rs` takes the times, and `server/client/write_sampler.rs` chooses the writes.
+//! `raft/log/write_trace.rs` takes the times, and `server/session/write_sampler.rs` chooses the writes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

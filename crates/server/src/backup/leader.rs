@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
-use crate::leader::{seal, unseal};
-use crate::state::LocalNode;
+use crate::forward::{seal, unseal};
+use crate::local_node::LocalNode;
 
 /// Encoded pieces that may wait to be fetched.
 const READY_PIECES_MAX: usize = 2;

@@ -10,8 +10,8 @@ use kvorum_raft::Channel;
 use kvorum_topology::GroupId;
 
 use crate::backup::leader::{Answer, HeldImage, Step};
-use crate::leader::{Call, Opening, seal, unseal};
-use crate::state::LocalNode;
+use crate::forward::{Call, Opening, seal, unseal};
+use crate::local_node::LocalNode;
 
 /// Short, so that the successor of a silent leader can still be asked.
 const TAKE_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -10,8 +10,10 @@ use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::blocking;
 
+use crate::backup::saves::Backups;
 use crate::backup::whole::Backup;
-use crate::state::{Backups, Client, LocalNode};
+use crate::clients::Client;
+use crate::local_node::LocalNode;
 
 /// Only the calling client waits.
 pub async fn save(backups: &Backups<'_>, client: &Client, reply: &mut Reply) {

@@ -25,9 +25,10 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::random;
 use kvorum_topology::{LAST_BACKUP_LEVEL, MetaOp};
 
+use crate::backup::saves::Backups;
 use crate::backup::whole::Backup;
-use crate::client::{Flow, Output, Session};
-use crate::state::{Backups, LocalNode, SyncOptions};
+use crate::local_node::LocalNode;
+use crate::session::{Flow, Output, Session, SyncOptions};
 
 /// A client that reads nothing for so long is closed, because the images hold memory.
 const STALL_MAX: Duration = Duration::from_secs(60);

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 
 use crate::backup::leader::{Answer, Step};
 use crate::backup::part::Part;
-use crate::leader::{Deadline, Retry};
-use crate::state::LocalNode;
+use crate::forward::{Deadline, Retry};
+use crate::local_node::LocalNode;
 
 /// How long elections and moves may keep a backup from beginning.
 const BEGIN_WAIT_MAX: Duration = Duration::from_secs(20);

@@ -17,7 +17,7 @@ use kvorum_topology::{CONFIG_LEVEL, Topology};
 use crate::commands::clients::{Failure, acl};
 use crate::commands::context::CommandContext;
 use crate::commands::info::lookups;
-use crate::state::Shared;
+use crate::shared::Shared;
 use crate::stats::Baseline;
 
 /// The feature level that introduced `redis-version`.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kvorum_protocol::Reply;
 
-use crate::client::Session;
-use crate::state::Shared;
+use crate::session::Session;
+use crate::shared::Shared;
 
 /// The version of Redis that a node announces, unless the setting `redis-version` names another.
 pub const REDIS_VERSION: &str = kvorum_config::DEFAULT_REDIS_VERSION;

@@ -6,7 +6,7 @@ use kvorum_protocol::Args;
 use kvorum_topology::{FollowSource, LinkState};
 
 use crate::commands::context::CommandContext;
-use crate::state::LocalNode;
+use crate::local_node::LocalNode;
 
 const HOST_BYTES_MAX: usize = 255;
 /// The user's name and password together.

@@ -18,15 +18,16 @@ use kvorum_runtime::random;
 use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
-use crate::client::{Flow, append_long, growing_reply_bytes_max};
+use crate::clients::ReplyLimits;
 use crate::commands::across;
 use crate::commands::context::CommandContext;
 use crate::commands::led::{read_all, settled_groups};
 use crate::commands::scan::append_keys;
 use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
-use crate::leader::{Deadline, refusal_of_flush};
+use crate::forward::{Deadline, refusal_of_flush};
+use crate::local_node::LocalNode;
 use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::state::{LocalNode, ReplyLimits};
+use crate::session::{Flow, append_long, growing_reply_bytes_max};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {

@@ -9,9 +9,9 @@ use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_runtime::task;
 
-use crate::client::{append_long, compute_reply, offload_if_long};
 use crate::commands::context::CommandContext;
 use crate::per_group::{Covered, Labelled, Question, Task, read_slots};
+use crate::session::{append_long, compute_reply, offload_if_long};
 
 pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     match answer(which, args, context).await {

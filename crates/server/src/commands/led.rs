@@ -11,9 +11,9 @@ use kvorum_group::Group;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::GroupId;
 
-use crate::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
+use crate::forward::{Deadline, Detour, Forwarder, Leader, Retry, Subject, find_leader};
+use crate::local_node::LocalNode;
 use crate::per_group::ReadAllError;
-use crate::state::{Forwarder, LocalNode};
 
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
 pub async fn route_in_time(key_slot: KeySlot, forwarder: &Forwarder<'_>) -> Result<Option<Arc<Group>>, WireError> {

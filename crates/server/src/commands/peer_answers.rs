@@ -10,7 +10,7 @@ use crate::commands::info::traffic;
 use crate::commands::peer_questions::{Question, encode};
 use crate::commands::scripts::script_sharing;
 use crate::commands::subscribers::names_here;
-use crate::state::Shared;
+use crate::shared::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
 const LOADS_AT_ONCE: usize = 64;

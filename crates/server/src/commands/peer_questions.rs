@@ -14,8 +14,10 @@ use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::clients::{ClientFilter, Unblocked};
 use crate::commands::info::key_surveys::Survey;
-use crate::state::{ClientFilter, FlushStamp, LocalNode, ScriptKind, Unblocked};
+use crate::local_node::LocalNode;
+use crate::scripts::{FlushStamp, ScriptKind};
 
 /// The longest that a paused peer delays a command. After that it counts as silent and is not asked again.
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -5,11 +5,13 @@ use kvorum_command::{
 };
 use kvorum_protocol::{Args, Protocol, Reply};
 
-use crate::client::{Session, whole_reply_bytes_max};
+use crate::clients::{Registration, Signal};
 use crate::commands::context::CommandContext;
 use crate::commands::subscribers::{count_elsewhere, names_everywhere};
 use crate::pubsub;
-use crate::state::{Confirm, Registration, SUBSCRIPTION_BYTES, Shared, Signal};
+use crate::pubsub::{Confirm, SUBSCRIPTION_BYTES};
+use crate::session::{Session, whole_reply_bytes_max};
+use crate::shared::Shared;
 
 /// Whether a command is part of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

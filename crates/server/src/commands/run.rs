@@ -6,15 +6,15 @@ use kvorum_command::{
 use kvorum_protocol::Args;
 
 use crate::backup;
-use crate::client::Flow;
 use crate::commands::clients::{acl, client, connection};
 use crate::commands::context::CommandContext;
-use crate::commands::info::{self, hot_keys, memory, observe};
-use crate::commands::pubsub::{self, Setting};
+use crate::commands::info::{hot_keys, memory, observe};
+use crate::commands::pubsub::Setting;
 use crate::commands::scripts::{function, script};
-use crate::commands::{cluster, config, following, keyspace, proxy, scan, search, wait, watch};
+use crate::commands::{cluster, config, following, info, keyspace, proxy, pubsub, scan, search, wait, watch};
+use crate::local_node::LocalNode;
 use crate::per_group::await_earlier_messages;
-use crate::state::LocalNode;
+use crate::session::Flow;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
 pub fn runs_inline(command: NodeCommand) -> bool {
@@ -82,7 +82,9 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Select => connection::select(args, context),
         NodeCommand::Watch => watch::watch(args, context).await,
         NodeCommand::Unwatch => watch::unwatch(context),
-        NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/mixed_run.rs` answers these"),
+        NodeCommand::Transaction(_) | NodeCommand::Eval(_) => {
+            unreachable!("`execute/pipeline/mixed_run.rs` answers these")
+        }
         NodeCommand::Readonly => connection::set_readonly(context, true),
         NodeCommand::Readwrite => connection::set_readonly(context, false),
         NodeCommand::Quit => return quit(context),

@@ -26,13 +26,15 @@ use kvorum_keyspace::{MergedKeys, ScanCursor};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Timestamp;
 
-use crate::client::whole_reply_bytes_max;
-use crate::commands::across::{self, ScanScope};
+use crate::commands::across;
+use crate::commands::across::ScanScope;
 use crate::commands::cluster::parse_key_slot;
 use crate::commands::context::CommandContext;
 use crate::commands::led::read_all;
-use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_slice, slice_of};
-use crate::state::{LedGroup, ScanMarks};
+use crate::per_group::{
+    KeyFilter, LedGroup, ReadAllError, SLICE_KEYS, ScanMarks, Slice, matching_now, read_slice, slice_of,
+};
+use crate::session::whole_reply_bytes_max;
 
 /// The most keys that one SCAN visits. COUNT is only a hint, and one call must not take unbounded time and memory.
 const SCAN_KEYS_MAX: usize = 100_000;

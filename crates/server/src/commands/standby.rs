@@ -6,8 +6,9 @@ use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login, try_wa
 use kvorum_protocol::Args;
 use kvorum_topology::Login;
 
+use crate::access::Access;
 use crate::commands::context::CommandContext;
-use crate::state::{Access, LocalNode};
+use crate::local_node::LocalNode;
 
 pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);

@@ -1,6 +1,6 @@
 //! Counts and lists the subscribers of the whole cluster, for PUBLISH and PUBSUB.
 //!
-//! A node normally reads its copies of its peers' counts (`server/state/feeds/counts.rs`). § If it has had no memory
+//! A node normally reads its copies of its peers' counts (`server/pubsub/feeds/counts.rs`). § If it has had no memory
 //! for all of a peer's names, it asks that peer each time. Its copy stands in only if the peer does not answer, or the
 //! cluster is below the feature level of the questions.
 
@@ -13,7 +13,7 @@ use kvorum_command::{Audience, ChannelKind, SubscriptionKind, WireError};
 use kvorum_topology::NodeId;
 
 use crate::commands::peer_questions::{PIECE_BYTES_MAX, Question, ask, peers};
-use crate::state::Messaging;
+use crate::pubsub::Messaging;
 
 /// A name that a peer lists takes about this much beside its bytes, and is then copied into a reply.
 const LISTED_NAME_BYTES: usize = 64;

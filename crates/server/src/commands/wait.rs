@@ -16,10 +16,11 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
-use crate::client::Session;
+use crate::clients::{Signal, Unblocked};
 use crate::commands::context::CommandContext;
-use crate::per_group::{Durability, Progress, Question, ask_once, progress_of};
-use crate::state::{Executor, LocalNode, Signal, Unblocked};
+use crate::local_node::LocalNode;
+use crate::per_group::{Durability, Executor, Progress, Question, ask_once, progress_of};
+use crate::session::Session;
 
 /// The pause between two looks at the replicas' progress, which is not announced.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -7,11 +7,12 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs};
 use kvorum_topology::NodeId;
 
-use crate::client::{RemoteWatch, Session};
 use crate::commands::context::CommandContext;
-use crate::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
-use crate::per_group::read_leading;
-use crate::state::{Executor, Forwarder};
+use crate::forward::{
+    Call, CallWriter, Detour, Exchange, Forwarder, Leader, Purpose, Response, Retry, Subject, target_of,
+};
+use crate::per_group::{Executor, read_leading};
+use crate::session::{RemoteWatch, Session};
 
 /// § WATCH is a barrier, so the connection's earlier writes are applied and do not break it.
 pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {

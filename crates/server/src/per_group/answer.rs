@@ -11,8 +11,9 @@ use kvorum_protocol::slot::SlotSet;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::client::{Session, offload_if_long};
-use crate::leader::{Attempt, refusal_of_flush};
+use crate::forward::{Attempt, refusal_of_flush};
+use crate::local_node::LocalNode;
+use crate::per_group::executor::Executor;
 use crate::per_group::keyed::{Failure, run_command, submit_write};
 use crate::per_group::labels::find_series;
 use crate::per_group::progress::progress_of;
@@ -20,7 +21,7 @@ use crate::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task,
 use crate::per_group::reads::{draw_key, read_leading, read_led};
 use crate::per_group::search::search_group;
 use crate::per_group::slices::read_slots;
-use crate::state::{Executor, LocalNode};
+use crate::session::{Session, offload_if_long};
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
 pub async fn answer_for_group(

@@ -5,13 +5,13 @@ use kvorum_group::CallOutcome;
 use kvorum_protocol::Args;
 use kvorum_topology::GroupId;
 
-use crate::client::Session;
-use crate::leader::{
+use crate::forward::{
     Attempt, Call, CallWriter, Deadline, Detour, Exchange, Leader, Purpose, Response, Subject, find_leader,
 };
 use crate::per_group::answer::answer_for_group;
+use crate::per_group::executor::Executor;
 use crate::per_group::question::{Covered, check_reply, encode_answer};
-use crate::state::Executor;
+use crate::session::Session;
 
 /// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `deadline`.
 pub async fn ask_leader(

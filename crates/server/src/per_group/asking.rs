@@ -9,11 +9,11 @@ use kvorum_protocol::OwnedArgs;
 use kvorum_topology::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
-use crate::client::Session;
-use crate::leader::{Attempt, Deadline, Purpose};
+use crate::forward::{Attempt, Deadline, Purpose};
 use crate::per_group::ask_leader::ask_leader;
+use crate::per_group::executor::Executor;
 use crate::per_group::question::{Question, decode_answer};
-use crate::state::Executor;
+use crate::session::Session;
 
 /// Questions that are asked one after another. A channel carries one call at a time, so the groups that another
 /// node leads share a lane. Every other group has its own.

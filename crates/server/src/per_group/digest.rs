@@ -5,11 +5,11 @@ use std::time::Duration;
 use kvorum_command::WireError;
 use tokio::time::Instant;
 
-use crate::client::Session;
 use crate::per_group::asking::ask_once;
+use crate::per_group::executor::Executor;
 use crate::per_group::progress::{Durability, Progress};
 use crate::per_group::question::Question;
-use crate::state::Executor;
+use crate::session::Session;
 
 const APPLIED_POLL: Duration = Duration::from_millis(2);
 /// A digest visits every key.

@@ -12,12 +12,13 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::GroupId;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Session, offload_if_long};
-use crate::leader::{Attempt, Detour, Retry, Subject, find_leader};
+use crate::forward::{Attempt, Detour, Retry, Subject, find_leader};
+use crate::local_node::LocalNode;
 use crate::per_group::asking::ask_each;
+use crate::per_group::executor::Executor;
 use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, decode_answer};
-use crate::state::{Executor, LocalNode};
+use crate::session::{Session, offload_if_long};
 
 /// Why a write has not covered all its slots.
 #[derive(Debug)]

@@ -12,12 +12,14 @@ use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::client::{Admitted, Session};
-use crate::leader::refusal_at;
+use crate::clients::{ADMITTED_BYTES_MIN, Refusal, Reservation};
+use crate::forward::refusal_at;
+use crate::local_node::LocalNode;
+use crate::per_group::executor::Executor;
 use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
-use crate::state::{ADMITTED_BYTES_MIN, Executor, LocalNode, Refusal, Reservation};
+use crate::session::{Admitted, Session};
 
 /// Why a question has no answer.
 #[derive(Debug)]
@@ -113,7 +115,7 @@ async fn plan_write(
     }
 }
 
-/// § A read without room drops its values, and runs again when it has room; see `state/budget/reads.rs`.
+/// § A read without room drops its values, and runs again when it has room; see `clients/budget/reads.rs`.
 async fn read(
     executor: &Executor<'_>,
     session: &mut Session,

@@ -13,11 +13,11 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Session;
+use crate::clients::ReplyLimits;
 use crate::per_group::keyed::Failure;
 use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
 use crate::per_group::reads::read_leading;
-use crate::state::ReplyLimits;
+use crate::session::Session;
 
 /// How long a query may run in one group. It holds up no write meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);

@@ -6,11 +6,13 @@ use kvorum_command::Row;
 use kvorum_protocol::Args;
 use kvorum_topology::{GroupId, NodeId};
 
-use crate::client::Session;
-use crate::leader::target_of;
+use crate::forward::target_of;
+use crate::local_node::LocalNode;
 use crate::per_group::asking::ask_once;
+use crate::per_group::executor::Executor;
 use crate::per_group::question::Question;
-use crate::state::{Executor, LocalNode, Relay};
+use crate::pubsub::Relay;
+use crate::session::Session;
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);

@@ -6,7 +6,7 @@ use kvorum_command::{Row, Run, WireError, msetex_is_unconditional, parse_integer
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::SlotSet;
 
-use crate::state::{ReplyLimits, Use};
+use crate::clients::{ReplyLimits, Use};
 
 /// Every part repeats the options of MSETEX. With longer ones it is not split.
 const OPTIONS_BYTES_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! Commands over several groups or over all keys, group by group.
+//! Commands over several groups or over all keys, group by group. [`Executor`] is the service.
 //!
 //! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
 //! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use
@@ -8,6 +8,7 @@ mod answer;
 mod ask_leader;
 mod asking;
 mod digest;
+mod executor;
 mod gather;
 mod keyed;
 mod labels;
@@ -16,12 +17,14 @@ mod merge;
 mod progress;
 mod question;
 mod reads;
+mod scan_marks;
 mod search;
 mod slices;
 
 pub use answer::answer_for_group;
 pub use asking::ask_once;
 pub use digest::digest_elsewhere;
+pub use executor::Executor;
 pub use gather::{WriteError, read_slots, write_slots};
 pub(crate) use labels::Labelled;
 pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_messages, is_full_elsewhere};
@@ -29,5 +32,6 @@ pub use merge::Merge;
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
+pub use scan_marks::{LedGroup, ScanMarks};
 pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};
 pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_slice, slice_of};

@@ -20,10 +20,11 @@ use kvorum_topology::{GroupId, SEARCH_LEVEL};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::client::Session;
+use crate::per_group::executor::Executor;
 use crate::per_group::keyed::Failure;
 use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
-use crate::state::{Executor, ROOM_WAIT_MAX};
+use crate::search::ROOM_WAIT_MAX;
+use crate::session::Session;
 
 /// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up its index's
 /// updates, and in the end the writes of that index's keys.

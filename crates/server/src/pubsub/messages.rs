@@ -5,14 +5,16 @@
 //! ```text
 //! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
 //! ```
-//! From feature level 3 on, that may follow the byte 128 and an id of 20 bytes (`server/state/seen_messages.rs`).
+//! From feature level 3 on, that may follow the byte 128 and an id of 20 bytes (`server/pubsub/seen_messages.rs`).
 
 use kvorum_command::{ChannelKind, PubsubError};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::PUBLISHED_BYTES_MAX;
 
+use crate::pubsub::messaging::Messaging;
+use crate::pubsub::seen_messages::MessageId;
 use crate::pubsub::shards::ReplicaNodes;
-use crate::state::{MessageId, Messaging, NAME_BYTES_MAX};
+use crate::pubsub::subscriptions::NAME_BYTES_MAX;
 
 /// The largest message.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -4,9 +4,9 @@ use kvorum_raft::Records;
 use kvorum_runtime::clock::until_tick;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::pubsub::feeds::Feeds;
+use crate::pubsub::feeds::{FeedRecord, Feeds, RecordKind, Relay};
 use crate::pubsub::messages::{Burst, decode, split_id};
-use crate::state::{FeedRecord, Messaging, RecordKind, Relay};
+use crate::pubsub::messaging::Messaging;
 
 /// After so many bytes of records, the peer links, which share the thread, go next.
 const BURST_BYTES: usize = 16 << 10;

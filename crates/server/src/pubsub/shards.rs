@@ -16,7 +16,9 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::until_tick;
 use kvorum_topology::{GroupId, NodeId, Topology};
 
-use crate::state::{Client, LocalNode, Messaging, moved};
+use crate::clients::Client;
+use crate::local_node::{LocalNode, moved};
+use crate::pubsub::messaging::Messaging;
 
 /// Subscriptions are also checked this often, for one that was made just as its slot left.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

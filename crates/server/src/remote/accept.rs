@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::remote::session;
-use crate::state::Shared;
+use crate::shared::Shared;
 
 /// How long each step of an orderly end may take. A peer that is paused never confirms anything.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The leader's end of forwarding (`server/leader/`): remote sessions, which run the requests of other nodes' clients.
+//! The leader's end of forwarding (`server/forward/`): remote sessions, which run the requests of other nodes' clients.
 //!
 //! `accept` starts a task for each channel that a peer opens, and `session` answers its calls.
 

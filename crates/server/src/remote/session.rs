@@ -20,18 +20,20 @@ use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::backup::serve_part;
-use crate::batch::{BatchReplies, Pass, RequestBatch};
-use crate::blocking::{Patience, QUORUM_CHECK_INTERVAL, Waited, Waiter};
-use crate::client::{Session, offload_if_long};
+use crate::clients::{Buffer, Client, LARGE_BYTES_MIN, Need, RequestGrant, Use, node_of_client};
 use crate::commands;
-use crate::evaluate::{Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose};
-use crate::leader::{
-    ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms,
-    WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal,
-    seal_extended, target_of, unseal, unseal_extended,
+use crate::execute::{
+    Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
+    WatchLost, answer_with, decode_requests, encode_answers, propose,
+};
+use crate::forward::{
+    ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, LONG_LEVEL, Opening, Outgoing, Remainder,
+    Response, Terms, WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work,
+    seal, seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::per_group::answer_for_group;
-use crate::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Need, RequestGrant, Shared, Use, node_of_client};
+use crate::session::{Session, offload_if_long};
+use crate::shared::Shared;
 
 /// The unannounced calls of all origins may take this part of the working room.
 const UNANNOUNCED_PART: u64 = 16;

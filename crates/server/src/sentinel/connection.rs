@@ -17,10 +17,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::client::Flow;
+use crate::local_node::LocalNode;
 use crate::sentinel::session::Session;
 use crate::sentinel::view::View;
-use crate::state::LocalNode;
+use crate::session::Flow;
 
 /// Enough for a HELLO with the longest password.
 const REQUEST_BYTES_MAX: usize = 20 << 10;

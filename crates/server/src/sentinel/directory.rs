@@ -10,7 +10,7 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::NodeId;
 
 use crate::commands::{Question, ask_within};
-use crate::state::LocalNode;
+use crate::local_node::LocalNode;
 
 /// The view is not updated during this wait. A peer that answers too late is asked again.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -16,10 +16,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::access::Access;
 use crate::commands::PROTECTED_MODE_TEXT;
-use crate::net::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
+use crate::connection::{ACCEPT_PAUSE, REFUSAL_COUNT_MAX, refuse, tune};
 use crate::sentinel::{connection, monitor};
-use crate::state::{Access, Shared};
+use crate::shared::Shared;
 
 pub struct SentinelListener {
     /// Empty if the port is off.

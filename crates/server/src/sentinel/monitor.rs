@@ -16,10 +16,11 @@ use kvorum_topology::{Address, NodeId, Role, RoleName};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clients::{Clients, Signal};
+use crate::local_node::LocalNode;
 use crate::sentinel::directory::Directory;
 use crate::sentinel::isolation::{GroupNodes, is_cut_off};
 use crate::sentinel::view::{Instance, View};
-use crate::state::{Clients, LocalNode, Signal};
 
 /// A peer's silence causes no event, so it has to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

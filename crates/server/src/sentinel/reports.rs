@@ -4,8 +4,8 @@ use kvorum_command::{SentinelError, WireError};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
 
+use crate::local_node::LocalNode;
 use crate::sentinel::view::{Instance, View};
-use crate::state::LocalNode;
 
 const HELP: &[&str] = &[
     "SENTINEL has these subcommands:",

@@ -4,13 +4,13 @@ use kvorum_command::acl::DEFAULT_USER;
 use kvorum_command::{PubsubError, WireError};
 use kvorum_protocol::{Args, Protocol, Reply};
 
-use crate::client::Flow;
 use crate::commands::{Hello, is_client_text};
-use crate::sentinel::reports;
+use crate::local_node::LocalNode;
 use crate::sentinel::subscriptions::Subscriptions;
-use crate::sentinel::table::{self, Verb};
+use crate::sentinel::table::Verb;
 use crate::sentinel::view::View;
-use crate::state::LocalNode;
+use crate::sentinel::{reports, table};
+use crate::session::Flow;
 
 pub struct Session<'a> {
     id: i64,

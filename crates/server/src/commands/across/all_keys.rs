@@ -11,14 +11,15 @@ use kvorum_protocol::{OwnedArgs, Reply};
 use kvorum_runtime::random;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Flow, Session, growing_reply_bytes_max};
 use crate::commands::context::CommandContext;
 use crate::commands::keyspace::{drawn_index, finish_flush};
 use crate::commands::scan::append_keys;
+use crate::local_node::LocalNode;
 use crate::per_group::{
-    Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots, write_slots,
+    Covered, DatabaseCounts, Drawn, Executor, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots,
+    write_slots,
 };
-use crate::state::{Executor, LocalNode};
+use crate::session::{Flow, Session, growing_reply_bytes_max};
 
 /// The number of keys that KEYS has the groups visit in one round.
 const KEYS_AT_ONCE: usize = 20_000;

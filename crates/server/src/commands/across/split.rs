@@ -6,9 +6,9 @@ use kvorum_command::{Row, Run, WireError, parse_integer};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
 
-use crate::client::Flow;
 use crate::commands::context::CommandContext;
 use crate::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
+use crate::session::Flow;
 
 /// Answers a command that has a [`Merge`], with any number of groups.
 pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {

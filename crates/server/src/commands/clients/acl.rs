@@ -18,11 +18,12 @@ use kvorum_topology::{
 };
 use tokio::sync::SemaphorePermit;
 
-use crate::client::{Flow, Session};
+use crate::access::Access;
 use crate::commands::clients::acl_reports;
 use crate::commands::context::CommandContext;
 use crate::commands::peer_questions::{Question, ask};
-use crate::state::{Access, Shared};
+use crate::session::{Flow, Session};
+use crate::shared::Shared;
 
 /// How long a change waits behind this node's other changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);

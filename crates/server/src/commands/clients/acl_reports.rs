@@ -6,7 +6,7 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::random;
 
-use crate::state::Access;
+use crate::access::Access;
 
 const PASSWORD_BITS_DEFAULT: i64 = 256;
 const PASSWORD_BITS_MAX: usize = 4096;

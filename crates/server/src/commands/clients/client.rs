@@ -7,13 +7,13 @@ use kvorum_command::{ClientCommand, WireError, parse_integer};
 use kvorum_protocol::{Args, Protocol};
 use kvorum_runtime::collections::CollectTree;
 
-use crate::client::{Flow, ReplyMode};
+use crate::clients::{ClientFilter, Paused, Unblocked};
 use crate::commands::clients::connection::is_client_text;
 use crate::commands::clients::selection::{Purpose, Selection};
 use crate::commands::clients::{client_search, tracking};
 use crate::commands::context::CommandContext;
 use crate::commands::wait::timeout_argument;
-use crate::state::{ClientFilter, Paused, Unblocked};
+use crate::session::{Flow, ReplyMode};
 
 pub async fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     match answer(command, args, context).await {

@@ -6,10 +6,11 @@ use kvorum_command::acl::DEFAULT_USER;
 use kvorum_command::{Denial, DenialReason, WireError, database_argument, modules_reply, parse_integer};
 use kvorum_protocol::{Args, Protocol, Reply};
 
-use crate::client::Session;
+use crate::access::{Access, DenialContext};
+use crate::clients::CLIENT_TEXT_BYTES_MAX;
 use crate::commands::context::CommandContext;
-use crate::state::{Access, CLIENT_TEXT_BYTES_MAX, LocalNode};
-use crate::stats::DenialContext;
+use crate::local_node::LocalNode;
+use crate::session::Session;
 
 pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match (args.len(), args.get(1)) {

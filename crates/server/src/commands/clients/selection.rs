@@ -10,7 +10,8 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::Args;
 use kvorum_runtime::collections::CollectTree;
 
-use crate::state::{ClientFilter, Users};
+use crate::access::Users;
+use crate::clients::ClientFilter;
 
 /// The letters that Valkey knows. Kvorum's clients never have some of these flags.
 const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";

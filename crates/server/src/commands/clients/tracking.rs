@@ -8,9 +8,10 @@ use bytes::Bytes;
 use kvorum_command::{TrackingError, WireError, parse_integer};
 use kvorum_protocol::Args;
 
-use crate::client::SessionTracking;
+use crate::clients::{ClientFilter, Registration};
 use crate::commands::context::CommandContext;
-use crate::state::{ClientFilter, Messaging, Redirect, Registration, TrackingMode, TrackingOptions};
+use crate::pubsub::{Messaging, Redirect, TrackingMode, TrackingOptions};
+use crate::session::SessionTracking;
 
 /// The most prefixes of one client, and the longest prefix.
 const PREFIX_COUNT_MAX: usize = 1024;

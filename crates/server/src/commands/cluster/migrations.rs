@@ -19,7 +19,8 @@ use kvorum_topology::{GroupId, NodeId, Topology};
 
 use crate::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
 use crate::commands::context::CommandContext;
-use crate::state::{KeySlotRange, LocalNode, Migration, MigrationState, Resharding};
+use crate::local_node::LocalNode;
+use crate::resharding::{KeySlotRange, Migration, MigrationState, Resharding};
 
 /// What one job is to move, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_topology::{Address, KEY_LEVEL, MetaOp, WantedSpread};
 
 use crate::commands::context::CommandContext;
-use crate::state::{Meeting, Shared};
+use crate::shared::{Meeting, Shared};
 
 const PROTECTED: &str = "DENIED without a password, protected mode lets no node of another host join: give all nodes \
                          the same --requirepass, or --protected-mode no";

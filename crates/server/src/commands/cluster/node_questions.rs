@@ -14,8 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::commands::cluster::node_calls::{self, Trust};
-use crate::state::Shared;
+use crate::commands::cluster::node_calls;
+use crate::commands::cluster::node_calls::Trust;
+use crate::shared::Shared;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
 pub const QUESTIONERS_MAX: usize = 64;

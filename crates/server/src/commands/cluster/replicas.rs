@@ -9,7 +9,7 @@ use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{Absent, ClusterView, GroupId, NodeId};
 
-use crate::state::ClientNames;
+use crate::clients::ClientNames;
 
 /// Neighbouring key slots, both ends included, that the same nodes serve.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use kvorum_topology::{GroupId, Move, MoveId, NodeId, Topology};
 use tokio::time::Instant;
 
 use crate::commands::context::CommandContext;
-use crate::state::{KeySlotRange, Stay};
+use crate::resharding::{KeySlotRange, Stay};
 
 /// How moves are told of that a command of an operator started.
 pub const BY_OPERATOR: &str = "an operator asked for it";

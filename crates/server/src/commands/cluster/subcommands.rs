@@ -20,10 +20,10 @@ use kvorum_topology::{
     Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology,
 };
 
-use crate::commands::cluster::change::{self, registered};
-use crate::commands::cluster::node_calls::{self, Trust};
+use crate::commands::cluster::change::registered;
+use crate::commands::cluster::node_calls::Trust;
 use crate::commands::cluster::replicas::{PortForm, ranges_with_followers};
-use crate::commands::cluster::{migrations, slot_stats, slots};
+use crate::commands::cluster::{change, migrations, node_calls, slot_stats, slots};
 use crate::commands::context::CommandContext;
 use crate::commands::led::route_in_time;
 use crate::per_group::read_led;

@@ -10,11 +10,13 @@ use kvorum_runtime::metrics::{CommandCounts, SpillFigures};
 use kvorum_runtime::task::{self, Stretch};
 use kvorum_topology::{FollowStatus, GroupId, NodeMemory};
 
-use crate::state::{
-    ClientFilter, LocalNode, MemoryFigures, SaveFigures, SearchFigures, Shared, SubscriptionFigures, TrackingFigures,
-    WatchedKeys,
-};
-use crate::stats::{PerSecond, UsageFigures};
+use crate::backup::SaveFigures;
+use crate::clients::{ClientFilter, WatchedKeys};
+use crate::local_node::LocalNode;
+use crate::pubsub::{SubscriptionFigures, TrackingFigures};
+use crate::search::SearchFigures;
+use crate::shared::Shared;
+use crate::stats::{MemoryFigures, PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,9 +15,10 @@ use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::clients::Diagnostics;
 use crate::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
 use crate::commands::peer_questions::{Question, ask_within, encode};
-use crate::state::{Diagnostics, LocalNode};
+use crate::local_node::LocalNode;
 use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report, SpreadRefusals};
 
 /// How many keys the status page lists.

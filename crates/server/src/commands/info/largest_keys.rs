@@ -15,8 +15,8 @@ use kvorum_runtime::random;
 use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 
+use crate::clients::Diagnostics;
 use crate::commands::info::key_surveys::{LISTED_KEYS_MAX, Survey};
-use crate::state::Diagnostics;
 use crate::stats::KeyName;
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);

@@ -9,7 +9,8 @@ use kvorum_protocol::Reply;
 use kvorum_runtime::ledger::signed;
 
 use crate::commands::context::CommandContext;
-use crate::commands::info::figures::{self, Figures};
+use crate::commands::info::figures;
+use crate::commands::info::figures::Figures;
 
 /// Below this there is nothing to diagnose; Redis's number.
 const DATASET_BYTES_MIN: u64 = 5 << 20;

@@ -10,10 +10,10 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::LatencyCounts;
 
-use crate::client::Flow;
 use crate::commands::context::CommandContext;
 use crate::commands::info::{latency_graph, write_stages};
 use crate::per_group::digest_elsewhere;
+use crate::session::Flow;
 use crate::stats::{LatencyEvent, LatencySeries};
 
 const SLOWLOG_ENTRIES_DEFAULT: usize = 10;

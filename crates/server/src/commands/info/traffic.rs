@@ -11,9 +11,10 @@ use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::clients::Diagnostics;
 use crate::commands::info::figures::lookups;
 use crate::commands::peer_questions::{Question, ask};
-use crate::state::{Diagnostics, LocalNode};
+use crate::local_node::LocalNode;
 use crate::stats::{Durations, TrafficSample};
 
 /// What one node reports about itself.

@@ -19,7 +19,8 @@ use crate::commands::context::CommandContext;
 use crate::commands::keyspace::is_flush_mode;
 use crate::commands::peer_questions::{Question, ask_all};
 use crate::commands::scripts::{function_reports, script};
-use crate::state::{RunningFunction, ScriptKind, Shared, to_stored};
+use crate::scripts::{RunningFunction, ScriptKind, to_stored};
+use crate::shared::Shared;
 
 /// How long a library's code may take to register its functions; Redis's limit.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@ use kvorum_command::{FunctionError, GLOB_STEPS_MAX, WireError, dump_libraries, g
 use kvorum_protocol::{Args, Reply};
 use kvorum_topology::{Libraries, StoredFunction, StoredLibrary};
 
-use crate::state::{RunningFunction, flags_of};
+use crate::scripts::{RunningFunction, flags_of};
 
 const ENGINE: &[u8] = b"LUA";
 

@@ -1,4 +1,4 @@
-//! SCRIPT and FUNCTION. `server/evaluate/` runs the scripts.
+//! SCRIPT and FUNCTION. `server/execute/evaluate/` runs the scripts.
 
 pub mod function;
 mod function_reports;

@@ -11,7 +11,8 @@ use crate::commands::context::CommandContext;
 use crate::commands::keyspace::is_flush_mode;
 use crate::commands::peer_questions::{Question, ask_all};
 use crate::commands::scripts::script_sharing;
-use crate::state::{ScriptKind, Shared};
+use crate::scripts::ScriptKind;
+use crate::shared::Shared;
 
 pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);

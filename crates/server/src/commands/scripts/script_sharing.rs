@@ -1,5 +1,5 @@
 //! Makes the nodes' script caches look like one, for `--cluster-enabled no`. SCRIPT LOAD and FLUSH go to all reachable
-//! nodes, and a node that lacks a script copies it from a peer. `state/script_flushes.rs` covers a missed flush.
+//! nodes, and a node that lacks a script copies it from a peer. `scripts/flushes.rs` covers a missed flush.
 //! In cluster mode only SCRIPT LOAD reaches the other nodes.
 
 use std::collections::BTreeSet;
@@ -16,12 +16,13 @@ use kvorum_runtime::collections::CollectTree;
 use kvorum_script::{Origin, Script};
 use kvorum_topology::NodeId;
 
-use crate::client::Queued;
 use crate::commands::peer_questions::{
     ANSWER_WAIT_MAX, PIECE_BYTES_MAX, Question, ScriptStart, ask, ask_all, ask_within,
 };
 use crate::commands::scripts::script::compile;
-use crate::state::{FlushStamp, Shared};
+use crate::scripts::FlushStamp;
+use crate::session::Queued;
+use crate::shared::Shared;
 
 /// SHA-1s in one question.
 const SHAS_ASKED_MAX: usize = 1024;

@@ -12,9 +12,10 @@ use kvorum_protocol::slot::SlotSet;
 use kvorum_search::{Definition, SearchError};
 use serde::de::DeserializeOwned;
 
-use crate::client::Session;
-use crate::per_group::{Covered, Query, QueryKind, Question, Searched, Task, read_slots};
-use crate::state::{Access, Executor, RowRoom};
+use crate::access::Access;
+use crate::per_group::{Covered, Executor, Query, QueryKind, Question, Searched, Task, read_slots};
+use crate::search::RowRoom;
+use crate::session::Session;
 
 /// Why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -1,13 +1,13 @@
-//! FT.CURSOR READ and DEL. `state/searches.rs` keeps the cursors.
+//! FT.CURSOR READ and DEL. `search/searches.rs` keeps the cursors.
 
 use kvorum_command::{IndexError, WireError, parse_integer};
 use kvorum_control::replication::Catalog;
 use kvorum_protocol::Reply;
 
-use crate::client::{append_long, compute_reply, offload_if_long};
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure};
-use crate::state::Cursor;
+use crate::search::Cursor;
+use crate::session::{append_long, compute_reply, offload_if_long};
 
 pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
     let count = match call.args.iter().skip(4).collect::<Vec<_>>()[..] {

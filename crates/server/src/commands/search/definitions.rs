@@ -15,11 +15,11 @@ use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
 use kvorum_search::{Definition, IndexStats, KeyType, Part, SearchError};
 use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
 
-use crate::client::Session;
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure, Named, decode};
-use crate::per_group::{IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
-use crate::state::{Executor, LocalNode};
+use crate::local_node::LocalNode;
+use crate::per_group::{Executor, IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
+use crate::session::Session;
 
 /// How long a change waits behind other clients' changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -13,10 +13,10 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::CollectTree;
 use kvorum_search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Request, SearchError};
 
-use crate::client::{Session, compute_reply, offload_if_long};
 use crate::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
-use crate::per_group::{QueryKind, borrowed, query_time_max};
-use crate::state::{Cursor, Executor, Searches};
+use crate::per_group::{Executor, QueryKind, borrowed, query_time_max};
+use crate::search::{Cursor, Searches};
+use crate::session::{Session, compute_reply, offload_if_long};
 
 /// The limit on the words of a query, or of all queries of a transaction. They are sent to every group.
 const QUERY_BYTES_MAX: usize = 32 << 20;

@@ -6,11 +6,12 @@ use kvorum_command::{IndexError, NodeCommand, Row, Run, SearchCommand, WireError
 use kvorum_control::replication::Catalog;
 use kvorum_protocol::{Args, Reply};
 
-use crate::client::{Queued, Session, append_long};
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure};
 use crate::commands::search::{cursors, definitions, queries};
-use crate::state::{Executor, LocalNode};
+use crate::local_node::LocalNode;
+use crate::per_group::Executor;
+use crate::session::{Queued, Session, append_long};
 
 /// How often a command is tried while its index keeps changing.
 const ATTEMPT_COUNT_MAX: usize = 8;

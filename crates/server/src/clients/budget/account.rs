@@ -1,0 +1,459 @@
+//! What each client holds of the node's budget, and the wait for room in it. Hot path.
+//!
+//! § Small requests and replies never wait, so a slow reader cannot delay them. They touch no counter that clients
+//! share, unless the socket is full.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use kvorum_command::WireError;
+use kvorum_config::{ConfigTable, EvictionPolicy};
+use kvorum_protocol::Replies;
+use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::ledger::{CountedConnection, Grant, Ledger};
+use parking_lot::Mutex;
+
+use crate::clients::budget::room::{Room, Use};
+
+/// A smaller reply needs no room in the budget before it is built.
+pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
+
+const TIGHT_PART_BYTES: usize = 16 << 10;
+/// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
+pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The address and length of a stored value, or of a piece of one.
+type Extent = (usize, usize);
+
+/// The sum of a node's accounts. The default has no limit.
+#[derive(Debug, Default)]
+pub struct Budget {
+    parameters: Option<Arc<ConfigTable>>,
+    pub(crate) room: Room,
+    bytes: AtomicUsize,
+    /// The sum of the grants in `requests.rs`.
+    pub(super) granted_bytes: AtomicUsize,
+    /// The responses that wait for a link; see `responses.rs`.
+    pub(super) response_bytes: Arc<AtomicUsize>,
+    /// Mailboxes keep their own sum; see `Mailbox::new`.
+    pub mailbox_bytes: Arc<AtomicUsize>,
+    /// The number of clients whose unsent replies refer to each value.
+    pins: Mutex<HashMap<Extent, usize>>,
+    /// The bytes for which no client has to wait, as of the last review in `eviction.rs`.
+    pub(super) exempt_bytes: AtomicUsize,
+    /// The bytes of parked remote sessions, as of the same review.
+    pub(super) parked_bytes: AtomicUsize,
+    /// Whether any client has waited for room since that review.
+    pub(super) is_contended: AtomicBool,
+    /// A large reply is being built, and the room that it waits for; see `meter.rs`.
+    pub(super) is_building: AtomicBool,
+    pub(super) wanted_bytes: AtomicUsize,
+}
+
+/// The kinds of memory in an account.
+#[derive(Debug, Clone, Copy)]
+pub enum Buffer {
+    /// The read buffer, an open transaction and watched keys.
+    Requests,
+    /// Requests that were read while the connection was paused.
+    ReadAhead,
+    /// Room for a reply that is about to be built.
+    Reserved,
+    /// A reply that is being built on another thread.
+    Building,
+    /// Replies that have not reached the connection's output yet.
+    Replies,
+    /// Replies that the socket has not taken.
+    Output,
+}
+
+/// Whose turn it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// The node waits for the client to send, or to read.
+    Idle,
+    /// The client waits for the node.
+    Served,
+    /// The node runs nothing further until the client reads.
+    Paused,
+    /// A remote session's reply waits for room at the origin.
+    Parked,
+}
+
+/// One client's share of the budget.
+#[derive(Debug, Default)]
+pub struct Account {
+    budget: Arc<Budget>,
+    pub(super) is_remote: bool,
+    buffers: [AtomicUsize; 6],
+    pinned_bytes: AtomicUsize,
+    _counted: Option<CountedConnection>,
+    /// The grant for its request, and what that request takes of its lane; see `requests.rs`.
+    pub(super) granted_bytes: AtomicUsize,
+    pub(super) placed_bytes: AtomicUsize,
+    /// The size of a reply that was discarded for lack of room.
+    deferred_bytes: AtomicUsize,
+    has_lacked_memory: AtomicBool,
+    activity: AtomicU8,
+    /// The client has sent further requests, which wait behind the reply that is being sent.
+    pub has_backlog: AtomicBool,
+    /// The bytes of progress since the last review.
+    pub(super) moved_bytes: AtomicU64,
+    /// The client need not wait for room; see `eviction.rs`.
+    pub(super) has_priority: AtomicBool,
+    /// It is the largest client that makes progress.
+    pub(super) is_exempt: AtomicBool,
+    /// Since the last review, the node has refused to read what the client is sending.
+    pub(super) was_held_back: AtomicBool,
+    /// How many of the client's calls wait for another node, and how many of its replies wait for room here.
+    pub(super) peer_waits: AtomicUsize,
+    pub(super) room_waits: AtomicUsize,
+    /// One of those replies may go on; see `eviction.rs`.
+    pub(super) has_pass: AtomicBool,
+}
+
+/// Counts a wait until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Wait<'a>(&'a AtomicUsize);
+
+/// Restores the previous activity when it is dropped.
+#[derive(Debug)]
+pub struct ActivityGuard<'a>(&'a Account, u8);
+
+/// Stored values that a client's unsent replies refer to, and keep alive even if their keys are deleted.
+#[derive(Debug)]
+pub struct Pinned<'a>(&'a Account, BTreeSet<Extent>);
+
+impl Budget {
+    pub(crate) fn new(parameters: Arc<ConfigTable>, ledger: Arc<Ledger>) -> Self {
+        Self { parameters: Some(parameters), room: Room::new(ledger), ..Self::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed) + self.mailbox_bytes.load(Relaxed)
+    }
+
+    /// What is neither stored data nor covered by a request's grant, half of which is for a copy.
+    pub(super) fn ungranted_bytes(&self) -> usize {
+        let pinned_bytes: usize = self.pins.lock().keys().map(|(_, bytes)| bytes).sum();
+        self.bytes().saturating_sub(pinned_bytes + self.granted_bytes.load(Relaxed) / 2)
+            + self.response_bytes.load(Relaxed)
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.configured_bytes().min(self.room.share_bytes())
+    }
+
+    /// `maxmemory-clients`.
+    pub fn configured_bytes(&self) -> usize {
+        let configured = self.parameters.as_ref().map(|parameters| parameters.tunables().maxmemory_clients_bytes);
+        configured.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.bytes() > self.bytes_max()
+    }
+
+    /// How much of its replies a client may hold without waiting: `usual_bytes`, or less if very many clients would
+    /// take all that a full node has.
+    #[inline]
+    pub fn part_bytes(&self, usual_bytes: usize) -> usize {
+        if self.room.is_tight() && self.bytes() > self.room.share_bytes() / 2 { TIGHT_PART_BYTES } else { usual_bytes }
+    }
+
+    /// Whether a connection may read much of a pipeline at once, which takes no grant.
+    pub fn may_gather(&self) -> bool {
+        self.bytes() <= self.room.share_bytes() / 4
+    }
+
+    /// § The clients are beyond their share and the node has nothing to spare, so no exemption holds.
+    pub fn is_exhausted(&self) -> bool {
+        self.bytes() > self.room.share_bytes() && self.room.spare_bytes() == 0
+    }
+
+    /// Waits for a grant. `None` if the node has no memory for it. Cancel-safe.
+    pub(super) async fn grant(&self, bytes: usize, purpose: Use) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
+        self.room.resize(&mut grant, bytes as u64, self.allowed(purpose)).await.then_some(grant)
+    }
+
+    /// Like [`Self::grant`], for copies that the caller makes at once. Small ones may use the reserve.
+    pub(crate) async fn admit_copies(&self, bytes: usize, purpose: Use) -> Result<(), WireError> {
+        let is_admitted = bytes < ADMITTED_BYTES_MIN
+            || Box::pin(self.grant(bytes, purpose)).await.is_some()
+            || (bytes as u64 <= self.room.least_bytes() && !self.room.is_endangered_by(bytes));
+        if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
+    }
+
+    /// Like [`Self::grant`], for the reply of a write. § Pops are how a full node is emptied, so they leave no
+    /// margin, and use a part of the reserve if waiting has not helped.
+    pub(crate) async fn grant_listed(&self, bytes: usize) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
+        if grant.try_resize(bytes as u64) {
+            return Some(grant);
+        }
+        self.grant(bytes, Use::Write).await.or_else(|| self.grant_for_pop_at_once(bytes))
+    }
+
+    /// What is left to [`Self::grant_listed`] when it can wait no longer.
+    pub(crate) fn grant_for_pop_at_once(&self, bytes: usize) -> Option<Grant> {
+        let mut grant = self.room.new_grant();
+        let of_reserve = || self.grant_of_reserve(bytes).filter(|_| bytes as u64 <= self.room.least_bytes());
+        grant.try_resize_for_freeing(bytes as u64).then_some(grant).or_else(of_reserve)
+    }
+
+    pub(super) fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
+        (!self.room.is_endangered_by(bytes)).then(|| self.room.new_grant())
+    }
+
+    pub(super) fn allowed(&self, purpose: Use) -> Use {
+        let policy = self.parameters.as_ref().map(|parameters| parameters.tunables().eviction_policy);
+        if policy == Some(EvictionPolicy::Noeviction) { Use::Other } else { purpose }
+    }
+}
+
+impl Account {
+    pub fn local(budget: Arc<Budget>) -> Self {
+        let mut account = Self::default();
+        (account._counted, account.budget) = (Some(CountedConnection::new(&budget.room.ledger)), budget);
+        account
+    }
+
+    /// The account of a remote session.
+    pub fn remote(budget: Arc<Budget>) -> Self {
+        let mut account = Self::local(budget);
+        (account.is_remote, account.activity) = (true, AtomicU8::new(Activity::Served as u8));
+        account
+    }
+
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.buffers.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>() + self.pinned_bytes.load(Relaxed)
+    }
+
+    #[inline]
+    pub fn bytes_in(&self, buffer: Buffer) -> usize {
+        self.buffers[buffer as usize].load(Relaxed)
+    }
+
+    #[inline]
+    pub fn set(&self, buffer: Buffer, bytes: usize) {
+        if self.bytes_in(buffer) != bytes {
+            let before = self.buffers[buffer as usize].swap(bytes, Relaxed);
+            self.budget.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+    }
+
+    pub fn add(&self, buffer: Buffer, bytes: usize) {
+        self.budget.bytes.fetch_add(bytes, Relaxed);
+        self.buffers[buffer as usize].fetch_add(bytes, Relaxed);
+    }
+
+    /// The bytes may have been released with all others already.
+    pub(super) fn subtract(&self, buffer: Buffer, bytes: usize) {
+        let less = |before: usize| Some(before.saturating_sub(bytes));
+        let (Ok(before) | Err(before)) = self.buffers[buffer as usize].fetch_update(Relaxed, Relaxed, less);
+        self.budget.bytes.fetch_sub(before.min(bytes), Relaxed);
+    }
+
+    /// Counts `replies` in place of all that were admitted. A stored value counts once for the node, however many
+    /// clients' replies refer to it.
+    pub fn hold<'r>(&self, replies: impl Iterator<Item = &'r Replies> + Clone) -> Pinned<'_> {
+        let values = replies.clone().flat_map(Replies::shared_values);
+        let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect_tree();
+        let mut pins = self.budget.pins.lock();
+        for extent @ (_, bytes) in &extents {
+            self.pinned_bytes.fetch_add(*bytes, Relaxed);
+            *pins.entry(*extent).or_insert_with(|| {
+                self.budget.bytes.fetch_add(*bytes, Relaxed);
+                0
+            }) += 1;
+        }
+        self.set(Buffer::Replies, replies.map(|replies| replies.bytes().len()).sum());
+        Pinned(self, extents)
+    }
+
+    /// To be called once the replies so far have been handed to the output, or to the origin.
+    #[inline]
+    pub fn release_replies(&self) {
+        self.set(Buffer::Replies, 0);
+        self.set(Buffer::Reserved, 0);
+        self.deferred_bytes.store(0, Relaxed);
+        self.has_lacked_memory.store(false, Relaxed);
+    }
+
+    /// To be called when the client has gone, since others may still hold a reference to it.
+    pub fn release_all(&self) {
+        let bytes = self.buffers.iter().map(|bytes| bytes.swap(0, Relaxed)).sum();
+        self.budget.bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.is_within(self.budget.bytes_max())
+    }
+
+    /// § A node's own clients do not wait for parked sessions, or two full nodes could wait for each other for ever.
+    fn is_within(&self, bytes_max: usize) -> bool {
+        let budget = &self.budget;
+        let parked_bytes = if self.is_remote { 0 } else { budget.parked_bytes.load(Relaxed) };
+        let counted = budget.bytes().saturating_sub(budget.exempt_bytes.load(Relaxed) + parked_bytes);
+        counted <= bytes_max || self.has_priority.load(Relaxed)
+    }
+
+    /// Cancel-safe.
+    pub async fn wait_for_room(&self) {
+        while !self.has_room() && !self.has_pass.swap(false, Relaxed) {
+            let _wait = Wait::begin(&self.room_waits);
+            self.budget.is_contended.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
+    /// To be kept while the client waits for another node's response.
+    #[inline]
+    pub(crate) fn await_peer(&self) -> Wait<'_> {
+        Wait::begin(&self.peer_waits)
+    }
+
+    /// Waits only for `maxmemory-clients`. § A request has a grant of its own, so that writes do not wait behind unread
+    /// replies on a full node. Cancel-safe.
+    pub async fn wait_to_read(&self) {
+        while !self.is_within(self.budget.configured_bytes()) {
+            self.budget.is_contended.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
+    /// Waits until more of a paused client's pipeline may be read. § Such a client cannot read before it has sent all,
+    /// so the wait does not count against it, and the exempt client goes on. Cancel-safe.
+    pub async fn wait_to_read_ahead(&self) {
+        while (!self.has_room() && !self.is_exempt.load(Relaxed)) || self.budget.is_exhausted() {
+            self.budget.is_contended.store(true, Relaxed);
+            self.was_held_back.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a reply of this size may be built, and counts it. The grant is for so many `copies` of it. `None` if
+    /// the node has no memory for them. Cancel-safe.
+    pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Grant> {
+        if bytes < ADMITTED_BYTES_MIN {
+            return Some(self.budget.room.new_grant());
+        }
+        self.wait_for_room().await;
+        self.add(Buffer::Replies, bytes);
+        // The reply may be that of a committed write.
+        self.budget.grant(copies * bytes, Use::Other).await.or_else(|| self.budget.grant_of_reserve(copies * bytes))
+    }
+
+    /// For a request that has found the node short of memory. True the first time: the caller then discards its work,
+    /// and tries again after [`Self::reserve_deferred`].
+    pub fn defer(&self) -> bool {
+        let is_first = !self.has_lacked_memory.swap(true, Relaxed);
+        if is_first {
+            self.deferred_bytes.store(ADMITTED_BYTES_MIN, Relaxed);
+        }
+        is_first
+    }
+
+    /// Whether [`Self::defer`] has been called for the requests under way.
+    pub fn has_deferred(&self) -> bool {
+        self.has_lacked_memory.load(Relaxed)
+    }
+
+    /// Counts a reply whose size was unknown until it was built. False if there is no room: the caller then discards
+    /// the reply, and builds it again after [`Self::reserve_deferred`].
+    pub fn try_admit(&self, bytes: usize) -> bool {
+        if bytes < ADMITTED_BYTES_MIN {
+            return true;
+        }
+        if self.bytes_in(Buffer::Reserved) == 0 && !self.has_room() {
+            self.deferred_bytes.store(bytes, Relaxed);
+            return false;
+        }
+        self.add(Buffer::Replies, bytes);
+        self.set(Buffer::Reserved, 0);
+        true
+    }
+
+    /// Waits for room for the reply that `try_admit` has refused, so that the next try succeeds. False if there is
+    /// none.
+    pub async fn reserve_deferred(&self) -> bool {
+        let bytes = self.deferred_bytes.swap(0, Relaxed);
+        if bytes > 0 {
+            if self.has_lacked_memory.load(Relaxed) {
+                // Its need is unknown, so it waits until the node is no longer low on memory.
+                self.budget.grant((self.budget.room.ledger.working_bytes() / 2) as usize, Use::Other).await;
+            }
+            self.wait_for_room().await;
+            self.set(Buffer::Reserved, bytes);
+        }
+        bytes > 0
+    }
+
+    /// The client has read so many bytes of a backlog, or sent so many of a large request.
+    pub fn note_progress(&self, bytes: u64) {
+        self.moved_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    #[inline]
+    pub fn is(&self, activity: Activity) -> bool {
+        self.activity.load(Relaxed) == activity as u8
+    }
+
+    /// Only for the client's own task.
+    #[inline]
+    pub fn enter(&self, activity: Activity) -> ActivityGuard<'_> {
+        let before = self.activity.load(Relaxed);
+        self.activity.store(activity as u8, Relaxed);
+        ActivityGuard(self, before)
+    }
+}
+
+impl<'a> Wait<'a> {
+    pub(super) fn begin(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.release_all();
+    }
+}
+
+impl Drop for ActivityGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.activity.store(self.1, Relaxed);
+    }
+}
+
+impl Drop for Pinned<'_> {
+    fn drop(&mut self) {
+        let Self(account, extents) = self;
+        let mut pins = account.budget.pins.lock();
+        for extent @ (_, bytes) in extents.iter() {
+            account.pinned_bytes.fetch_sub(*bytes, Relaxed);
+            let count = pins.get_mut(extent).expect("`hold` has entered it");
+            *count -= 1;
+            if *count == 0 {
+                pins.remove(extent);
+                account.budget.bytes.fetch_sub(*bytes, Relaxed);
+            }
+        }
+    }
+}

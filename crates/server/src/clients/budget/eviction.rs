@@ -1,0 +1,208 @@
+//! The periodic review of a node whose clients are near `maxmemory-clients`: who is closed, and who may go on.
+//!
+//! Every client that holds memory has a deadline, which its progress extends. Above the limit, the clients that have
+//! missed their deadlines are closed, the largest first.
+//!
+//! § The largest client that makes progress is exempt from the limit. A request or reply of any size therefore gets
+//! through, and one slow reader keeps no other client waiting.
+//!
+//! § While the node itself is short of memory, writes wait for what stalled clients hold. Those are then closed after
+//! `STALL_MAX`, whatever their deadlines and exemptions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::ledger::{Balance, Grant};
+use tokio::time::Instant;
+
+use crate::clients::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
+use crate::clients::client::{Client, Clients, Signal};
+use crate::stats::Stats;
+
+/// The time between reviews while less than half of the budget is in use.
+const CALM_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client may take to begin reading.
+const GRACE: Duration = Duration::from_secs(2);
+/// Earlier progress does not count, because the kernel's buffers take megabytes from a client that reads nothing.
+const SETTLING: Duration = Duration::from_millis(500);
+/// How long a client that has made progress may pause.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The least progress that is asked of a client while others wait for room.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// How far a client may fall behind that rate on a node that is short of memory.
+const STALL_MAX: Duration = Duration::from_millis(500);
+/// How long the client with priority may wait for another node before one reply gets a pass.
+const PASS_INTERVAL: Duration = Duration::from_millis(100);
+/// Stalled clients may keep this part of the working room.
+const STALLED_PART: u64 = 16;
+/// What the kernel may queue for one client of a full node.
+pub const SOCKET_BYTES: usize = 256 << 10;
+
+#[derive(Debug, Default)]
+pub struct Eviction {
+    /// As of the last review, the largest first.
+    holders: Vec<Holder>,
+    /// Shows the ledger the buffers that have no grants of their own.
+    recorded: Option<Grant>,
+    /// Since when the client with priority has waited for another node, or since the last pass.
+    stuck_since: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Holder {
+    client: Arc<Client>,
+    bytes: usize,
+    /// Its progress since the review before.
+    moved_bytes: u64,
+    /// Since when the node has been waiting for the client.
+    since: Instant,
+    deadline: Instant,
+    /// The time up to which the client has kept to `BYTES_PER_SECOND_MIN`.
+    paced: Instant,
+}
+
+impl Eviction {
+    /// Returns the time until the next review.
+    pub fn review(&mut self, clients: &Clients, stats: &Stats) -> Duration {
+        let (budget, now) = (&clients.budget, Instant::now());
+        let (ungranted_bytes, granted_bytes) = (budget.ungranted_bytes(), budget.granted_bytes.load(Relaxed));
+        self.recorded.get_or_insert_with(|| budget.room.new_grant()).record(ungranted_bytes as u64);
+        let balance = budget.room.review(ungranted_bytes + granted_bytes);
+        let is_short = budget.room.is_awaited.swap(false, Relaxed) || balance.is_low();
+        let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
+        let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.room.is_tight()) && bytes + granted_bytes > 0);
+        self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, now);
+        self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
+        if is_short {
+            self.close_stalled(balance, now, clients, stats);
+        }
+        let is_contended = budget.is_contended.swap(false, Relaxed);
+        let (protected, mut others): (Vec<_>, Vec<_>) =
+            self.holders.iter_mut().partition(|holder| holder.client.switches.no_evict.load(Relaxed));
+        for (rank, holder) in others.iter_mut().enumerate() {
+            holder.extend_deadline((is_contended && rank > 0).then_some(BYTES_PER_SECOND_MIN), now);
+        }
+        let largest = others.iter().position(|holder| holder.deadline > now).map(|rank| others.remove(rank));
+        largest.iter().for_each(|holder| holder.client.account.is_exempt.store(true, Relaxed));
+        let exempt_bytes = protected.iter().chain(&largest).map(|holder| holder.bytes).sum();
+        let bytes_of = |counts: &dyn Fn(&Holder) -> bool| -> usize {
+            others.iter().filter(|holder| counts(holder)).map(|holder| holder.bytes).sum()
+        };
+        budget.exempt_bytes.store(exempt_bytes, Relaxed);
+        budget.parked_bytes.store(bytes_of(&Holder::is_parked), Relaxed);
+
+        // § If unfinished requests fill the budget, one of them must go on, or all would wait for each other.
+        let first = largest.iter().chain(&others).find(|holder| !holder.has_unread() && !holder.is_parked());
+        let first = first.filter(|_| bytes_of(&Holder::has_unread) <= bytes_max / 4);
+        protected.iter().chain(first).for_each(|holder| holder.client.account.has_priority.store(true, Relaxed));
+
+        // § That client may hold one group's reply and wait for another's leader, whose room is taken by replies that
+        // wait for room here. So those go on one by one, as far as the ledger allows.
+        let is_stuck = first.is_some_and(|holder| holder.client.account.peer_waits.load(Relaxed) > 0);
+        self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
+        if self.stuck_since.take_if(|since| now >= *since + PASS_INTERVAL).is_some() {
+            let waiting =
+                clients.with_stand_ins().into_iter().filter(|client| client.account.room_waits.load(Relaxed) > 0);
+            let next = waiting.max_by_key(|client| (client.account.bytes(), std::cmp::Reverse(client.id)));
+            next.into_iter().for_each(|client| client.account.has_pass.store(true, Relaxed));
+        }
+        // Closing a few small clients would not help a node that is full of active ones.
+        if bytes_of(&|holder| holder.deadline <= now) > bytes_max / 8 {
+            let mut left = bytes.saturating_sub(exempt_bytes + bytes_of(&|holder| holder.client.is_killed()));
+            for holder in others.iter().filter(|holder| holder.deadline <= now && !holder.client.is_killed()) {
+                if left <= bytes_max {
+                    break;
+                }
+                left = left.saturating_sub(holder.bytes);
+                holder.evict(stats);
+            }
+        }
+        if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
+    }
+
+    /// CLIENT NO-EVICT protects a client until the clients have taken all that the node can spare.
+    fn close_stalled(&self, balance: Balance, now: Instant, clients: &Clients, stats: &Stats) {
+        let is_exhausted = clients.budget.is_exhausted();
+        let stalled = self.holders.iter().filter(|Holder { client, paced, .. }| {
+            now >= *paced + STALL_MAX
+                && !client.is_killed()
+                && (is_exhausted || !client.switches.no_evict.load(Relaxed))
+        });
+        let mut kept_bytes = 0;
+        for holder in stalled.rev() {
+            let account = &holder.client.account;
+            let bytes = holder.bytes.max(account.granted_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
+                + if holder.has_unread() { SOCKET_BYTES } else { 0 };
+            if (kept_bytes + bytes) as u64 > balance.working_bytes / STALLED_PART {
+                holder.evict(stats);
+            } else {
+                kept_bytes += bytes;
+            }
+        }
+    }
+
+    /// Replaces the holders by those among `clients`. A client that held memory before keeps its deadline.
+    fn observe(&mut self, clients: Vec<Arc<Client>>, now: Instant) {
+        let mut known = HashMap::new();
+        for Holder { client, since, deadline, paced, .. } in self.holders.drain(..) {
+            client.account.has_priority.store(false, Relaxed);
+            client.account.is_exempt.store(false, Relaxed);
+            known.insert(Arc::as_ptr(&client), (since, deadline, paced));
+        }
+        for client in clients {
+            let bytes = client.account.bytes() + client.mailbox.bytes();
+            if bytes + client.account.granted_bytes.load(Relaxed) > 0 {
+                let (since, deadline, paced) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE, now));
+                let moved_bytes = client.account.moved_bytes.swap(0, Relaxed);
+                self.holders.push(Holder { client, bytes, moved_bytes, since, deadline, paced });
+            }
+        }
+        self.holders.sort_unstable_by_key(|holder| (std::cmp::Reverse(holder.bytes), holder.client.id));
+    }
+}
+
+impl Holder {
+    /// Without a least rate, any progress is enough.
+    fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
+        let (account, moved_bytes) = (&self.client.account, self.moved_bytes);
+        if account.was_held_back.swap(false, Relaxed) {
+            self.deadline = self.deadline.max(now + GRACE);
+        }
+        if self.awaits_node() {
+            (self.since, self.deadline) = (now, self.deadline.max(now + GRACE));
+        } else if moved_bytes > 0 && now >= self.since + SETTLING {
+            let earned =
+                bytes_per_second_min.map_or(PAUSE_MAX, |rate| Duration::from_millis(moved_bytes * 1000 / rate));
+            self.deadline = (self.deadline.max(now) + earned).min(now + PAUSE_MAX);
+        }
+    }
+
+    fn note_pace(&mut self, now: Instant) {
+        let earned = Duration::from_millis(self.moved_bytes * 1000 / BYTES_PER_SECOND_MIN);
+        self.paced = if self.awaits_node() { now } else { now.min(self.paced + earned) };
+    }
+
+    fn awaits_node(&self) -> bool {
+        self.is_parked() || (self.client.account.is(Activity::Served) && !self.client.is_blocked())
+    }
+
+    fn is_parked(&self) -> bool {
+        self.client.account.is(Activity::Parked)
+    }
+
+    /// Whether the node waits for the client to read.
+    fn has_unread(&self) -> bool {
+        let account = &self.client.account;
+        account.is(Activity::Paused) || (account.is(Activity::Idle) && account.bytes_in(Buffer::Output) > 0)
+    }
+
+    fn evict(&self, stats: &Stats) {
+        tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients or the memory limit");
+        stats.evicted_clients.fetch_add(1, Relaxed);
+        stats.node.evicted_clients.increment(1);
+        self.client.send(Signal::Kill);
+    }
+}

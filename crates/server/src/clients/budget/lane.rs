@@ -1,0 +1,121 @@
+//! A queue of requests that wait for their grants, and the bytes of those under way. `requests.rs` picks the lane.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use kvorum_runtime::ledger::POLL_INTERVAL;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::clients::budget::room::Room;
+
+/// Enough to keep the entries of several groups in flight. More would only pile up.
+pub(super) const WINDOW_BYTES_MAX: usize = 24 << 20;
+const WINDOW_PART: u64 = 3;
+/// A lane may use this part of the working room whatever the other lanes hold.
+const ASSURED_PART: u64 = 32;
+/// § If no request of a lane finishes for this long, its holders no longer count towards the window. Clients that send
+/// slowly, or whose group has no quorum, must not stop others while there is memory.
+pub(super) const STALL_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(super) struct Lane(Mutex<Load>);
+
+#[derive(Debug, Default)]
+struct Load {
+    bytes: usize,
+    stalled_bytes: usize,
+    finished: Option<Instant>,
+    /// In the order of arrival, each with its bytes.
+    waiting: VecDeque<(Arc<Notify>, usize)>,
+    /// § The last request to leave was abandoned, as those of stalled clients are. The newest and the smallest request
+    /// then go first in turn, or they would wait while each client of a stalled crowd is let in and closed.
+    is_jammed: bool,
+    prefers_smallest: bool,
+}
+
+/// A place in the queue.
+struct Waiter<'a>(&'a Lane, Arc<Notify>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Answered,
+    Abandoned,
+}
+
+impl Lane {
+    /// A request of any size enters an empty lane. Cancel-safe.
+    pub async fn enter(&self, bytes: usize, room: &Room) -> &Self {
+        let (began, waiter) = (Instant::now(), Waiter(self, Arc::default()));
+        self.0.lock().waiting.push_back((waiter.1.clone(), bytes));
+        loop {
+            if !self.0.lock().head().is_some_and(|head| Arc::ptr_eq(head, &waiter.1)) {
+                waiter.1.notified().await;
+            } else if self.0.lock().try_enter(bytes, began, room) {
+                return self;
+            } else {
+                let _ = tokio::time::timeout(POLL_INTERVAL, waiter.1.notified()).await;
+            }
+        }
+    }
+
+    pub fn leave(&self, bytes: usize, ending: Ending, room: &Room) {
+        room.placed_bytes.fetch_sub(bytes, Relaxed);
+        let mut load = self.0.lock();
+        load.bytes -= bytes;
+        (load.stalled_bytes, load.finished) = (load.stalled_bytes.min(load.bytes), Some(Instant::now()));
+        load.is_jammed = ending == Ending::Abandoned;
+        load.wake_head();
+    }
+}
+
+impl Load {
+    fn head(&self) -> Option<&Arc<Notify>> {
+        let head = match (self.is_jammed, self.prefers_smallest) {
+            (false, _) => self.waiting.front(),
+            (true, false) => self.waiting.back(),
+            (true, true) => self.waiting.iter().rev().min_by_key(|(_, bytes)| *bytes),
+        };
+        head.map(|(waiter, _)| waiter)
+    }
+
+    fn wake_head(&self) {
+        self.head().into_iter().for_each(|head| head.notify_one());
+    }
+
+    fn try_enter(&mut self, bytes: usize, began: Instant, room: &Room) -> bool {
+        // § All lanes have one share, or their requests would take the room that they need to be written.
+        let is_assured = self.bytes == 0 || (self.bytes + bytes) as u64 <= room.ledger.working_bytes() / ASSURED_PART;
+        if !is_assured && room.placed_bytes.load(Relaxed) + bytes > room.share_bytes() {
+            room.is_awaited.store(true, Relaxed);
+            return false;
+        }
+        if self.finished.map_or(began, |finished| finished.max(began)).elapsed() >= STALL_MAX {
+            self.stalled_bytes = self.bytes;
+        }
+        let active_bytes = self.bytes - self.stalled_bytes;
+        let fits = active_bytes == 0 || active_bytes + bytes <= window_bytes(room);
+        if fits {
+            self.bytes += bytes;
+            self.prefers_smallest = self.is_jammed && !self.prefers_smallest;
+            room.placed_bytes.fetch_add(bytes, Relaxed);
+        }
+        fits
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut load = self.0.0.lock();
+        let at = load.waiting.iter().position(|(other, _)| Arc::ptr_eq(other, &self.1));
+        load.waiting.remove(at.expect("`enter` has queued it"));
+        load.wake_head();
+    }
+}
+
+pub(super) fn window_bytes(room: &Room) -> usize {
+    WINDOW_BYTES_MAX.min((room.ledger.working_bytes() / WINDOW_PART) as usize)
+}

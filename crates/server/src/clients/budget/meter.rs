@@ -1,0 +1,116 @@
+//! Counts a computed reply under `maxmemory-clients` while it is built, since it can be far larger than its sources.
+//!
+//! § Only one large reply of a node grows at a time. Two that each held half of the budget would wait for each other.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::time::Duration;
+
+use kvorum_protocol::ReplyMeter;
+use kvorum_runtime::ledger::Grant;
+use parking_lot::Mutex;
+
+use crate::clients::budget::account::{Buffer, CROWDED_INTERVAL};
+use crate::clients::budget::room::PATIENCE;
+use crate::clients::client::Client;
+
+/// A reply is large above the budget divided by this.
+const LARGE_PART: usize = 8;
+/// For this long a reply also waits for the client that is exempt from the limit, which usually reads quickly.
+const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// After this long it goes on in any case, because it holds one of the threads that compute replies.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Enough for stalled clients to be closed, and for free pages to be returned.
+const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
+
+/// One reply. Its bytes count until this is dropped.
+#[derive(Debug)]
+pub struct Meter {
+    client: Arc<Client>,
+    /// What is left of the grant of a read that was admitted with its size. § Such a read waits for no other client,
+    /// since the others may be waiting for the strings that it holds.
+    grant: Option<Mutex<Grant>>,
+    has_turn: AtomicBool,
+    /// How often it has waited for other clients, in all its steps.
+    rest_count: AtomicU32,
+}
+
+impl Meter {
+    pub fn new(client: Arc<Client>, grant: Option<Grant>) -> Self {
+        Self { client, grant: grant.map(Mutex::new), has_turn: AtomicBool::new(false), rest_count: AtomicU32::new(0) }
+    }
+
+    /// Takes as much of `bytes` as it can from the grant, and returns the rest.
+    fn spend_grant(&self, bytes: usize) -> usize {
+        let Some(mut grant) = self.grant.as_ref().map(Mutex::lock) else { return bytes };
+        let granted_bytes = grant.bytes();
+        grant.try_resize(granted_bytes.saturating_sub(bytes as u64));
+        bytes.saturating_sub(granted_bytes as usize)
+    }
+
+    /// Whether the reply may grow to `bytes` now.
+    fn may_grow(&self, bytes: usize, waited: Duration) -> bool {
+        let (account, budget) = (&self.client.account, self.client.account.budget());
+        if !self.has_turn.load(Relaxed) && budget.is_building.swap(true, Relaxed) {
+            return false;
+        }
+        self.has_turn.store(true, Relaxed);
+        let is_other_exempt = waited >= EXEMPT_WAIT_MAX && !account.is_exempt.load(Relaxed);
+        let exempt_bytes = if is_other_exempt { budget.exempt_bytes.load(Relaxed) } else { 0 };
+        let others = budget.bytes().saturating_sub(account.bytes() + exempt_bytes + budget.parked_bytes.load(Relaxed));
+        let fits = others + bytes <= budget.bytes_max() || others <= budget.bytes_max() / LARGE_PART;
+        budget.wanted_bytes.store(if fits { 0 } else { bytes }, Relaxed);
+        fits
+    }
+}
+
+impl ReplyMeter for Meter {
+    fn add(&self, bytes: usize) -> bool {
+        let (account, mut waited) = (&self.client.account, CROWDED_INTERVAL * self.rest_count.load(Relaxed));
+        let bytes = self.spend_grant(bytes);
+        let total = account.bytes_in(Buffer::Building) + bytes;
+        let must_share = || self.grant.is_none() && total > account.budget().bytes_max() / LARGE_PART;
+        while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX {
+            account.budget().is_contended.store(true, Relaxed);
+            kvorum_raft::rest(CROWDED_INTERVAL);
+            self.rest_count.fetch_add(1, Relaxed);
+            waited += CROWDED_INTERVAL;
+        }
+        let (room, mut waited) = (&account.budget().room, Duration::ZERO);
+        while bytes > room.spare_bytes() || !room.replies.add(bytes) {
+            // Writes would wait behind a reply that takes the working room by itself, unless the sweep makes more.
+            let balance = room.ledger.balance();
+            let is_swept = balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > balance.working_bytes;
+            if waited >= PATIENCE || (total as u64 > balance.working_bytes / 2 && !is_swept && waited >= LARGE_WAIT_MAX)
+            {
+                return false;
+            }
+            room.ledger.note_awaited();
+            room.is_awaited.store(true, Relaxed);
+            kvorum_raft::rest(CROWDED_INTERVAL);
+            waited += CROWDED_INTERVAL;
+        }
+        account.add(Buffer::Building, bytes);
+        true
+    }
+
+    fn capacity_for(&self, bytes: usize) -> usize {
+        self.client.account.budget().room.replies.capacity_for(bytes)
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.client.account.budget().configured_bytes()
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        let account = &self.client.account;
+        account.set(Buffer::Building, 0);
+        if self.has_turn.load(Relaxed) {
+            account.budget().wanted_bytes.store(0, Relaxed);
+            account.budget().is_building.store(false, Relaxed);
+        }
+    }
+}

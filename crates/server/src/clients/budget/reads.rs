@@ -1,0 +1,248 @@
+//! Room for the reads that clone records: those of cold strings, and those whose replies take long to build.
+//!
+//! § A read that waits for memory holds no records. Its clones would keep strings in memory that have been spilled or
+//! evicted for it, so that a crowd of such reads would wait for ever, and the writers with them. A read is therefore
+//! admitted at once or not at all. Otherwise it drops its clones, waits for a [`Reservation`], and runs again.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+
+use kvorum_command::WireError;
+use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
+use crate::clients::budget::room::{Use, WAIT_MAX};
+use crate::clients::client::Client;
+
+/// A read's strings are in memory twice at most: in their records, and in the reply.
+const COPIES: usize = 2;
+
+/// Large reads get their room in the order of their arrival. Otherwise a client that has just been answered would take
+/// the room that it has left, again and again.
+#[derive(Debug)]
+pub(super) struct ReadQueues {
+    local: Semaphore,
+    /// § Remote sessions wait for parked sessions, and the node's own clients must not. So they queue apart.
+    remote: Semaphore,
+    /// For the reads of several groups that have lacked room; see `commands/across/split.rs`.
+    split: Semaphore,
+}
+
+/// What a read has to wait for before it runs again.
+#[derive(Debug, Clone, Copy)]
+pub struct Shortage {
+    /// The length of its strings.
+    bytes: usize,
+}
+
+/// Why a read cannot go on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Refusal {
+    Deferred(Shortage),
+    /// It has waited, and the node has no memory for it.
+    NoMemory,
+}
+
+/// What a read has waited for. It counts in its client's account until it is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    client: Arc<Client>,
+    bytes: usize,
+    /// `None` if the node has no memory for the read.
+    grant: Option<Grant>,
+    /// The read may go on although the budget is full; see `eviction.rs`.
+    pub has_pass: bool,
+}
+
+impl Default for ReadQueues {
+    fn default() -> Self {
+        Self { local: Semaphore::new(1), remote: Semaphore::new(1), split: Semaphore::new(1) }
+    }
+}
+
+impl Shortage {
+    /// Room in the budget, for a reply of unknown size.
+    pub const OF_ROOM: Self = Self { bytes: 0 };
+    /// A turn behind the large reads that wait already.
+    pub const OF_TURN: Self = Self { bytes: ADMITTED_BYTES_MIN };
+}
+
+impl Reservation {
+    /// Cancel-safe.
+    pub async fn wait(client: &Arc<Client>, Shortage { bytes }: Shortage) -> Self {
+        let (account, is_large) = (&client.account, bytes >= ADMITTED_BYTES_MIN);
+        let ReadQueues { local, remote, .. } = &account.budget().room.reads;
+        let queue = if account.is_remote { remote } else { local };
+        let turn = if is_large { account.wait_for_turn(queue).await } else { None };
+        account.wait_for_room().await;
+        let mut reservation = Self { client: client.clone(), bytes, grant: None, has_pass: !account.has_room() };
+        account.add(Buffer::Reserved, bytes);
+        drop(turn);
+        reservation.grant = account.grant_read(if is_large { COPIES * bytes } else { 0 }).await;
+        reservation
+    }
+
+    /// Like [`Self::wait`], for a read that cannot run again because a write behind it may have happened. § It keeps
+    /// its clones, whose `held_bytes` count as its client's meanwhile.
+    pub async fn wait_holding(client: &Arc<Client>, shortage: Shortage, held_bytes: usize) -> Self {
+        let _held = Self { client: client.clone(), bytes: held_bytes, grant: None, has_pass: false };
+        client.account.add(Buffer::Reserved, held_bytes);
+        Self::wait(client, shortage).await
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.client.account.subtract(Buffer::Reserved, self.bytes);
+    }
+}
+
+impl Account {
+    /// Counts a read's strings, and grants the memory for a large read. § Unlike other small replies, cold strings take
+    /// their memory while they wait for the disk, so very many of them can add up.
+    pub(crate) fn admit_read(&self, bytes: usize, reserved: Option<Reservation>) -> Result<Option<Grant>, Refusal> {
+        if bytes < CONNECTION_BYTES as usize {
+            return Ok(None);
+        }
+        let (room, is_large) = (&self.budget().room, bytes >= ADMITTED_BYTES_MIN);
+        let (reserved_bytes, grant) = reserved.map_or((0, None), |mut own| (own.bytes, own.grant.take()));
+        let is_refused = grant.is_none() && (1..=bytes).contains(&reserved_bytes);
+        // Strings that keep growing must not send their read to the end of the queue each time.
+        let had_turn = !is_refused && bytes <= 2 * reserved_bytes;
+        let has_turn = had_turn || (self.has_room() && !(is_large && self.has_waiting_reads()));
+        let is_covered = !is_large || (grant.is_some() && bytes <= reserved_bytes);
+        let mut grant = grant.unwrap_or_else(|| room.new_grant());
+        if !has_turn || !(is_covered || room.try_resize(&mut grant, (COPIES * bytes) as u64)) {
+            return Err(if is_refused { Refusal::NoMemory } else { Refusal::Deferred(Shortage { bytes }) });
+        }
+        self.add(Buffer::Replies, bytes);
+        Ok(is_large.then_some(grant))
+    }
+
+    /// Whether large reads of any client wait for their turns.
+    pub(crate) fn has_waiting_reads(&self) -> bool {
+        let ReadQueues { local, remote, .. } = &self.budget().room.reads;
+        local.available_permits() == 0 || remote.available_permits() == 0
+    }
+
+    /// Ends when one of the client's replies begins to wait for room. It wakes nobody, so the client's task has to poll
+    /// it after the work that may wait.
+    pub(crate) async fn lacks_room(&self) {
+        std::future::poll_fn(|_| if self.room_waits.load(Relaxed) > 0 { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// While the result lives, the client may hold some parts of a split read and wait for room for the others.
+    pub(crate) async fn wait_to_gather(&self) -> Option<SemaphorePermit<'_>> {
+        self.wait_for_turn(&self.budget().room.reads.split).await
+    }
+
+    /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
+    async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
+        let mut turn = pin!(queue.acquire());
+        let _wait = Wait::begin(&self.room_waits);
+        loop {
+            if let Ok(permit) = timeout(CROWDED_INTERVAL, &mut turn).await {
+                return permit.ok();
+            } else if self.has_priority.load(Relaxed) || self.has_pass.load(Relaxed) {
+                return None;
+            }
+        }
+    }
+
+    /// Waits for the memory of a further copy of a split read's values, which the caller makes at once.
+    pub(crate) async fn admit_read_copies(&self, bytes: usize) -> Result<(), WireError> {
+        if bytes < ADMITTED_BYTES_MIN {
+            return Ok(());
+        }
+        let (began, _wait) = (Instant::now(), Wait::begin(&self.room_waits));
+        loop {
+            let admitted = self.budget().admit_copies(bytes, Use::Other).await;
+            if admitted.is_ok() || !self.rests_for(bytes, began).await {
+                return admitted;
+            }
+        }
+    }
+
+    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
+        let (budget, began) = (self.budget(), Instant::now());
+        loop {
+            let grant = budget.grant(bytes, Use::Other).await.or_else(|| budget.grant_of_reserve(bytes));
+            if grant.is_some() || !self.rests_for(bytes, began).await {
+                return grant;
+            }
+        }
+    }
+
+    /// Whether to ask again after the usual patience. Within its capacity a node gets its working room back, from other
+    /// clients and from the allocator, so a read that fits there is not refused because that takes long.
+    async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
+        let room = &self.budget().room;
+        let balance = room.ledger.balance();
+        let may_come = bytes as u64 + room.least_bytes() <= balance.working_bytes
+            && balance.data_bytes <= balance.capacity_bytes
+            && began.elapsed() < WAIT_MAX;
+        if may_come {
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+        may_come
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+
+    use super::*;
+    use crate::clients::client::Clients;
+
+    const BYTES: usize = 1 << 20;
+
+    /// The first client has filled the budget.
+    fn crowd<const COUNT: usize>() -> [Arc<Client>; COUNT] {
+        let all = Clients::default();
+        let clients: [_; COUNT] = std::array::from_fn(|id| all.stand_in(id as u64, ([127, 0, 0, 1], 1).into()));
+        clients[0].account.add(Buffer::Output, all.budget.bytes_max() + 1);
+        clients
+    }
+
+    fn shortage_of(client: &Client) -> Shortage {
+        let Err(Refusal::Deferred(shortage)) = client.account.admit_read(BYTES, None) else { panic!("no shortage") };
+        shortage
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_reads_go_on_in_their_order_and_a_new_one_does_not_overtake_them() {
+        let ([full, newcomer, readers @ ..], order) = (crowd::<6>(), parking_lot::Mutex::new(Vec::new()));
+        let read = async |client: &Arc<Client>| {
+            tokio::time::sleep(CROWDED_INTERVAL / 7 * client.id as u32).await;
+            let reservation = Reservation::wait(client, shortage_of(client)).await;
+            assert!(client.account.admit_read(BYTES, Some(reservation)).is_ok());
+            assert_eq!(client.account.bytes(), BYTES);
+            order.lock().push(client.id);
+        };
+        let release = async {
+            tokio::time::sleep(CROWDED_INTERVAL * 5 / 2).await;
+            full.account.release_all();
+            shortage_of(&newcomer);
+        };
+        tokio::join!(join_all(readers.iter().map(&read)), release);
+        assert_eq!(*order.lock(), [2, 3, 4, 5]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clones_that_are_kept_count_and_their_client_may_pass_the_queue() {
+        let [_full, first, holder] = crowd();
+        let mut ahead = pin!(Reservation::wait(&first, shortage_of(&first)));
+        let mut behind = pin!(Reservation::wait_holding(&holder, shortage_of(&holder), 7));
+        assert!((&mut ahead).now_or_never().is_none() && (&mut behind).now_or_never().is_none());
+        assert_eq!((first.account.bytes(), holder.account.bytes()), (0, 7));
+        holder.account.has_priority.store(true, Relaxed);
+        drop(behind.await);
+        assert_eq!(holder.account.bytes(), 0);
+    }
+}

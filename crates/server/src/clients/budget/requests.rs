@@ -1,0 +1,220 @@
+//! Grants for large requests and for queued transactions.
+//!
+//! A request is in memory twice until it is answered: in its connection's buffer, and as an op or a forwarded call. So
+//! a connection asks for both before it reads the request, which meanwhile waits in the socket. Requests are granted in
+//! lanes, so that neither a request which awaits evictions nor a crowd of stalled clients holds up the others.
+//!
+//! § A request that has begun to arrive never waits in a lane again, or unfinished requests would wait for each other.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use kvorum_runtime::ledger::Grant;
+
+use crate::clients::budget::account::Account;
+use crate::clients::budget::lane::{Ending, Lane, window_bytes};
+use crate::clients::budget::room::Use;
+
+/// Smaller requests do not count towards `maxmemory-clients`.
+pub const LARGE_BYTES_MIN: usize = 128 << 10;
+const COPIES: usize = 2;
+/// How often a waiting request looks whether all of it has arrived.
+const ARRIVAL_POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub struct LargeRequests {
+    /// For connections that have not completed a request of a lane yet, and for those that have.
+    first: Lanes,
+    later: Lanes,
+    /// § Calls have their own lanes. Two nodes whose lanes were full of requests for each other would wait for ever.
+    forwarded: Lanes,
+    /// A second way for a small request that is whole in its socket, and so cannot stall.
+    arrived: Lane,
+}
+
+#[derive(Debug, Default)]
+struct Lanes {
+    small: Lane,
+    large: Lane,
+}
+
+/// What a connection is about to hold.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need {
+    /// Its request up to the end of the announced word, and the likely size of the whole request.
+    pub announced_bytes: usize,
+    pub expected_bytes: usize,
+    pub queued_bytes: usize,
+    pub purpose: Use,
+}
+
+/// One connection's grant.
+#[derive(Debug)]
+pub(crate) struct RequestGrant<'a> {
+    requests: &'a LargeRequests,
+    account: &'a Account,
+    grant: Grant,
+    /// The lane of the request under way, and its bytes there.
+    place: Option<(&'a Lane, usize)>,
+    has_completed: bool,
+}
+
+impl<'a> RequestGrant<'a> {
+    pub fn new(requests: &'a LargeRequests, account: &'a Account) -> Self {
+        Self { requests, account, grant: account.budget().room.new_grant(), place: None, has_completed: false }
+    }
+
+    #[inline]
+    pub fn is_held(&self) -> bool {
+        self.grant.bytes() > 0 || self.place.is_some()
+    }
+
+    pub fn covers(&self, bytes: usize) -> bool {
+        (COPIES * bytes) as u64 <= self.grant.bytes()
+    }
+
+    /// False if the node has no memory for it. § A small request only waits, and is never refused. Cancel-safe.
+    pub async fn ask(&mut self, need: Need, has_arrived: &(dyn Fn() -> bool + Sync)) -> bool {
+        let (budget, bytes) = (self.account.budget(), COPIES * (need.announced_bytes + need.queued_bytes));
+        let room = &budget.room;
+        let small_bytes_max = (room.least_bytes() as usize).min(window_bytes(room)) / 2;
+        if self.place.is_none() && need.expected_bytes > 0 {
+            let bytes = COPIES * need.expected_bytes;
+            let LargeRequests { first, later, forwarded, arrived } = self.requests;
+            let own = if self.has_completed { later } else { first };
+            let Lanes { small, large } = if self.account.is_remote { forwarded } else { own };
+            let (is_small, is_local) = (bytes <= small_bytes_max, !self.account.is_remote);
+            let once_arrived = async {
+                loop {
+                    tokio::time::sleep(ARRIVAL_POLL).await;
+                    if has_arrived() {
+                        break arrived.enter(bytes, room).await;
+                    }
+                }
+            };
+            let usual = if is_small { small } else { large };
+            let lane = tokio::select! {
+                biased;
+                lane = usual.enter(bytes, room) => lane,
+                lane = once_arrived, if is_small && is_local => lane,
+            };
+            self.place = Some((lane, bytes));
+        }
+        // The lane keeps such requests within the share, whose least size the reserve can bear.
+        if bytes <= small_bytes_max && self.place.is_some_and(|(_, placed)| bytes <= placed) {
+            if !self.grant.try_resize(bytes as u64) {
+                self.grant.record(bytes as u64);
+            }
+        } else if need.purpose == Use::Delete {
+            // All but one key has arrived, and would otherwise count twice.
+            self.grant.record(need.announced_bytes as u64);
+            if !room.resize_for_freeing(&mut self.grant, bytes as u64, budget.allowed(Use::Write)).await {
+                return false;
+            }
+        } else if !room.resize(&mut self.grant, bytes as u64, budget.allowed(need.purpose)).await {
+            return false;
+        }
+        self.publish();
+        true
+    }
+
+    /// The request has arrived, and is about to be copied.
+    pub fn settle(&mut self) {
+        self.grant.settle();
+    }
+
+    /// The request is answered or refused. An open transaction keeps `queued_bytes`, and room for their copy.
+    pub fn finish(&mut self, queued_bytes: usize) {
+        if let Some((lane, bytes)) = self.place.take() {
+            lane.leave(bytes, Ending::Answered, &self.account.budget().room);
+            self.has_completed = true;
+        }
+        if queued_bytes == 0 {
+            self.grant.evict_for(0);
+        }
+        self.grant.record(queued_bytes as u64);
+        // Without room, the connection asks again before its next read.
+        self.grant.try_resize((COPIES * queued_bytes) as u64);
+        self.publish();
+    }
+
+    fn publish(&self) {
+        let (account, bytes) = (self.account, self.grant.bytes() as usize);
+        account.placed_bytes.store(self.place.map_or(0, |(_, bytes)| bytes), Relaxed);
+        let before = account.granted_bytes.swap(bytes, Relaxed);
+        account.budget().granted_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+}
+
+impl Drop for RequestGrant<'_> {
+    fn drop(&mut self) {
+        if let Some((lane, bytes)) = self.place.take() {
+            lane.leave(bytes, Ending::Abandoned, &self.account.budget().room);
+        }
+        self.finish(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::clients::budget::lane::{STALL_MAX, WINDOW_BYTES_MAX};
+
+    async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestGrant<'a> {
+        let mut grant = RequestGrant::new(requests, account);
+        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose: Use::Write };
+        assert!(grant.ask(need, &|| false).await);
+        grant
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_requests_hold_up_large_ones_for_a_bounded_time_and_small_ones_not_at_all() {
+        let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
+        let _stalled = join_all((0..10).map(|_| granted(&requests, &account, WINDOW_BYTES_MAX))).await;
+        granted(&requests, &account, LARGE_BYTES_MIN).await;
+        assert_eq!(began.elapsed(), STALL_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_request_goes_first_only_behind_an_abandoned_one() {
+        let (requests, account) = (LargeRequests::default(), Account::default());
+        let order = parking_lot::Mutex::new(Vec::new());
+        let send = async |number: usize| {
+            let mut grant = granted(&requests, &account, WINDOW_BYTES_MAX).await;
+            order.lock().push(number);
+            tokio::time::sleep(STALL_MAX / 2).await;
+            if number != 1 {
+                grant.finish(0);
+            }
+        };
+        join_all((0..5).map(&send)).await;
+        assert_eq!(*order.lock(), [0, 1, 4, 2, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_smaller_request_amid_stalled_ones_waits_for_only_two_of_them() {
+        let (requests, account) = (LargeRequests::default(), Account::default());
+        let order = parking_lot::Mutex::new(Vec::new());
+        let send = async |number: usize| {
+            let _grant = granted(&requests, &account, WINDOW_BYTES_MAX / if number == 4 { 2 } else { 1 }).await;
+            order.lock().push(number);
+            tokio::time::sleep(STALL_MAX / 2).await;
+        };
+        join_all((0..10).map(&send)).await;
+        assert_eq!(order.lock()[..3], [0, 9, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_keep_their_turns_while_others_finish() {
+        let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
+        let send = async || {
+            let _grant = granted(&requests, &account, WINDOW_BYTES_MAX).await;
+            tokio::time::sleep(STALL_MAX / 2).await;
+        };
+        join_all((0..20).map(|_| send())).await;
+        assert_eq!(began.elapsed(), STALL_MAX * 10);
+    }
+}

@@ -1,0 +1,68 @@
+//! Bounds the responses that a leader has queued for other nodes. Hot path.
+//!
+//! § Remote sessions wait, and a link never does, so heartbeats pass. An origin that reads nothing holds up only its
+//! own clients.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_raft::{Channel, ChannelLoad};
+
+use crate::clients::budget::account::Budget;
+
+/// All queues together may take this part of the clients' share, and each may take `ASSURED_BYTES` in any case.
+const QUEUED_PART: usize = 4;
+const ASSURED_BYTES: usize = 128 << 10;
+/// How often a waiting session looks whether the share has grown, or its channel has ended.
+const POLL: Duration = Duration::from_millis(200);
+
+/// A response that counts until its link has written it, or has ended.
+struct Queued {
+    message: Bytes,
+    load: Arc<ChannelLoad>,
+    node_bytes: Arc<AtomicUsize>,
+}
+
+impl Budget {
+    /// An origin that is gone needs no response.
+    pub fn respond(&self, channel: &Channel, mut message: Bytes) {
+        if message.len() >= ChannelLoad::COUNTED_BYTES_MIN {
+            let (load, node_bytes) = (channel.load().clone(), self.response_bytes.clone());
+            load.response_bytes.fetch_add(message.len(), Relaxed);
+            node_bytes.fetch_add(message.len(), Relaxed);
+            message = Bytes::from_owner(Queued { message, load, node_bytes });
+        }
+        channel.sender().send(message);
+    }
+
+    #[inline]
+    pub(crate) fn is_backed_up(&self, channel: &Channel) -> bool {
+        channel.load().response_bytes.load(Relaxed) > ASSURED_BYTES
+            && self.response_bytes.load(Relaxed) > self.room.share_bytes() / QUEUED_PART
+    }
+
+    /// Cancel-safe.
+    pub(crate) async fn wait_to_respond(&self, channel: &Channel) {
+        while self.is_backed_up(channel) && !channel.is_closed() {
+            let _ = tokio::time::timeout(POLL, channel.load().drained.notified()).await;
+        }
+        // This session's response may be too small to wake the next.
+        channel.load().drained.notify_one();
+    }
+}
+
+impl AsRef<[u8]> for Queued {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.node_bytes.fetch_sub(self.message.len(), Relaxed);
+        self.load.response_bytes.fetch_sub(self.message.len(), Relaxed);
+        self.load.drained.notify_one();
+    }
+}

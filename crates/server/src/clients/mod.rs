@@ -1,0 +1,34 @@
+//! The connected clients, as other tasks see them, and the limits on their memory.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `client`, `ids` | one client, the registry of all clients, and how they are numbered |
+//! | `mailbox` | the pushes that wait for a client |
+//! | `budget` | `maxmemory-clients`: the limit on the buffers of all clients |
+//! | `reply_limits` | what bounds the size of a reply |
+//! | `pause` | CLIENT PAUSE |
+//! | `watched_keys` | what CLIENT LIST and INFO show of a client's watches |
+//! | `diagnostics` | what CLIENT LIST, HOTKEYS and the status page ask every node about |
+//!
+//! What only a client's own task uses is in `server/session/`.
+
+mod budget;
+mod client;
+mod diagnostics;
+mod ids;
+mod mailbox;
+mod pause;
+mod reply_limits;
+mod watched_keys;
+
+pub(crate) use budget::{
+    ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer, Eviction, LARGE_BYTES_MIN, LargeRequests, Meter, Need,
+    Refusal, Registration, RequestGrant, Reservation, SOCKET_BYTES, Shortage, Use,
+};
+pub use client::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub use diagnostics::Diagnostics;
+pub use ids::{ClientIds, node_of_client};
+pub use mailbox::{Mailbox, Push};
+pub use pause::{Pause, Paused};
+pub use reply_limits::ReplyLimits;
+pub(crate) use watched_keys::WatchedKeys;

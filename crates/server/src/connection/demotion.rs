@@ -1,0 +1,27 @@
+//! Closes the clients' connections when their cluster becomes a standby.
+//!
+//! Clients resolve a name or ask a Sentinel only when they connect. Otherwise they would stay with a cluster that
+//! refuses their writes, and subscribers would wait for messages that are now published elsewhere. This happens once,
+//! so that readers and operators can connect again.
+
+use crate::clients::{Clients, Signal};
+use crate::local_node::LocalNode;
+
+/// Runs until aborted, on servers and on proxies.
+pub async fn close_clients_on_demotion(local: &LocalNode, clients: &Clients) {
+    let replicas = &local.replication.replicas;
+    let (mut topologies, mut before) = (replicas.newest_topologies(), replicas.newest_topology());
+    while topologies.changed().await.is_ok() {
+        let topology = replicas.newest_topology();
+        // A cluster that is founded as a standby has never been a source.
+        let was_source = before.pairing().version > 0 && before.pairing().source().is_none();
+        if was_source && topology.pairing().source().is_some() {
+            tracing::warn!(
+                clients = clients.count(),
+                "this cluster is now a standby, and disconnects its clients so that they move"
+            );
+            clients.send_all(Signal::Drain);
+        }
+        before = topology;
+    }
+}

@@ -1,0 +1,69 @@
+//! An ordinary client connection on behalf of a client that speaks another protocol, such as HTTP.
+//!
+//! § The connection runs over a socket pair but is registered under the real client's address. Protected mode, users,
+//! `maxclients` and every size limit therefore apply as on the client port.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use kvorum_runtime::task::Spawn;
+use tokio::net::UnixStream;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::connection::serving;
+use crate::session::Accepted;
+use crate::shared::Shared;
+
+/// Dropping it ends the connection.
+pub struct GatewayConnection {
+    /// Speaks RESP2. Commands for another node's keys are forwarded, also in cluster mode.
+    pub socket: UnixStream,
+    /// Owns the task that serves the other end.
+    pub task: JoinSet<()>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum GatewayError {
+    #[error("protected mode: without a password, only clients on the loopback address are served")]
+    Protected,
+    #[error("the node has reached maxclients")]
+    MaxClients,
+    #[error("cannot open a connection: {0}")]
+    Socket(#[from] io::Error),
+}
+
+impl GatewayConnection {
+    /// The commands run on `runtime`.
+    pub fn open(shared: Arc<Shared>, peer: GatewayPeer, runtime: &Handle) -> Result<Self, GatewayError> {
+        let password_needed = shared.has_password();
+        if !password_needed && !shared.is_open_to(peer.remote.ip()) {
+            return Err(GatewayError::Protected);
+        }
+        let (socket, served) = UnixStream::pair()?;
+        let served = served.into_std()?;
+        let clients_max = shared.parameters.tunables().maxclients;
+        let Some(client) = shared.clients.register(peer.remote, peer.local, served.as_raw_fd(), clients_max) else {
+            shared.stats.node.connections_rejected.increment(1);
+            return Err(GatewayError::MaxClients);
+        };
+        shared.stats.node.connections.increment(1.0);
+        shared.stats.node.connections_total.increment(1);
+        client.switches.never_redirected.store(true, Ordering::Relaxed);
+        // Made here, so that the client is unregistered even if its task is aborted before it has started.
+        let registered = serving::Registered { client, shared };
+        let mut task = JoinSet::new();
+        task.start_on(serving::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);
+        Ok(Self { socket, task })
+    }
+}
+
+/// The two ends of a request's connection.
+#[derive(Debug, Clone, Copy)]
+pub struct GatewayPeer {
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+}

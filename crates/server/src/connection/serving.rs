@@ -1,0 +1,577 @@
+//! One client's connection: read, decode, answer one pipeline, write. Hot path.
+//!
+//! Each connection has one task, which owns all its state. Other tasks reach it through `server/clients/client.rs`. The
+//! memory that a client can make it hold is bounded. The read buffer is limited by `client-query-buffer-limit`, and
+//! grows with the bytes that arrive or have arrived before, never by an announced length alone. Replies are limited by
+//! `server/session/output.rs`, the requests per pipeline by `REQUEST_COUNT_MAX`, and all clients together by
+//! `server/clients/budget/`.
+//!
+//! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
+//! `UNREAD_BYTES_MAX_UNAUTHENTICATED` of replies. Beyond either it is closed. Its requests are decoded one at a time,
+//! so whatever it has pipelined behind a successful AUTH is under the ordinary limits.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
+use kvorum_command::WireError;
+use kvorum_command::acl::DEFAULT_USER;
+use kvorum_protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
+use kvorum_runtime::task::{self, Place};
+use tokio::io::AsyncReadExt;
+use tokio::sync::broadcast::{self, error::RecvError};
+
+use crate::clients::{Activity, Buffer, Client, LARGE_BYTES_MIN, RequestGrant, Signal};
+use crate::connection::input::Input;
+use crate::connection::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
+use crate::connection::{handshake, size_limits};
+use crate::execute::{Pipeline, RequestBatch};
+use crate::session::{Accepted, Flow, Output, ReplyMode, Session};
+use crate::shared::{Meeting, Shared};
+use crate::stats::Verdict;
+
+/// Requests of one pipeline; the rest of what has arrived makes the next.
+const REQUEST_COUNT_MAX: usize = 1024;
+/// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
+const GATHERED_BYTES_MAX: usize = 1 << 20;
+const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
+const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
+/// Replies to requests without AUTH that may wait for a full socket.
+const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
+/// See [`Connection::kept_bytes_max`].
+const KEPT_BYTES_MAX: usize = 64 << 10;
+/// § A stopping node closes a connection only after it has been silent for this long, because a client never learns the
+/// outcome of a request that is in transit at the close. Clients with a slot map learn from their next requests that
+/// this node leads nothing, and leave by themselves. A client that was not told in time fails at the closed port (the
+/// synchronous client of redis-rs does not fetch a new map then).
+const QUIET: Duration = Duration::from_secs(1);
+/// For what has already arrived at a connection that is closed in spite of its client.
+const LAST_LOOK: Duration = Duration::from_millis(5);
+/// One who goes on sending is not waited for.
+const LAST_LOOKS: usize = 20;
+/// How long a connection that is being closed may take to read its last replies.
+const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Serves one client until either side ends it.
+pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
+    task::movable(Box::pin(serve_registered(accepted, Registered { client, shared }, password_needed))).await;
+}
+
+pub(super) async fn serve_registered(accepted: Accepted, registered: Registered, password_needed: bool) {
+    let (client, shared) = (registered.client.clone(), registered.shared.clone());
+    let Some(mut stream) = handshake::open(accepted, &client, shared.local.tls()).await else { return };
+    let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
+    let (read_half, write_half) = stream.split();
+    let output = Output::new(write_half, &shared.output_bytes, &registered.client);
+    let session = Session::new(client, password_needed);
+    let mut connection = Connection {
+        shared: &shared,
+        session,
+        input: Input::new(read_half, &registered.client.account),
+        output,
+        buffer: BytesMut::new(),
+        read_bytes: READ_BYTES_MIN,
+        brought: 0,
+        grant: RequestGrant::new(&shared.large_requests, &registered.client.account),
+        lacks_memory: false,
+        unread_unauthenticated: 0,
+        reader: RequestReader::new(ReadLimits::default()),
+        requests: Requests::default(),
+        batch: RequestBatch::default(),
+        may_be_kept,
+        is_kept: false,
+        quiet_at: None,
+    };
+    // A broken connection is the client's affair; nobody is left to tell.
+    let _ = connection.run().await;
+    if connection.session.holds_many_names() {
+        task::move_to(Place::Aside).await;
+    }
+    let (meets, is_kept) = (connection.session.meets.take(), connection.is_kept);
+    drop(connection);
+    if let Some(address) = meets {
+        let asker = stream.into_tcp().filter(|_| is_kept);
+        shared.meeting.send_replace(Some(Meeting { address, asker }));
+    }
+}
+
+/// Keeps a client in the registry for as long as its task lives, however that ends.
+pub(super) struct Registered {
+    pub client: Arc<Client>,
+    pub shared: Arc<Shared>,
+}
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        self.shared.clients.remove(self.client.id);
+        self.shared.pubsub.forget(&self.client);
+        self.shared.monitors.remove(&self.client);
+        self.shared.tracker.stop(&self.client);
+        self.client.account.release_all();
+        if self.client.mailbox.has_overflowed() {
+            tracing::info!(client = %self.client.addr, "closed a client that passed client-output-buffer-limit");
+            self.shared.stats.mailbox_overflows.fetch_add(1, Ordering::Relaxed);
+            self.shared.pubsub.metrics.mailbox_overflows.increment(1);
+        }
+        self.shared.stats.node.connections.decrement(1.0);
+    }
+}
+
+struct Connection<'a> {
+    shared: &'a Arc<Shared>,
+    session: Session,
+    input: Input<'a>,
+    output: Output<'a>,
+    buffer: BytesMut,
+    /// How much the next read asks for at least.
+    read_bytes: usize,
+    /// Bytes of the largest pipeline so far: another of the kind may be given its memory at once.
+    brought: usize,
+    /// Held from the start of a large request or transaction until it is answered.
+    grant: RequestGrant<'a>,
+    /// The node has no memory for the request that is being read.
+    lacks_memory: bool,
+    /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
+    unread_unauthenticated: usize,
+    reader: RequestReader,
+    requests: Requests,
+    batch: RequestBatch,
+    /// The socket can outlive a restart of the node as its standard input.
+    may_be_kept: bool,
+    /// Its CLUSTER MEET is answered when the node has started again.
+    is_kept: bool,
+    /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not put that off.
+    quiet_at: Option<tokio::time::Instant>,
+}
+
+/// What woke an idle connection.
+enum Event {
+    Read(io::Result<usize>),
+    Writable(io::Result<()>),
+    /// A push for a client that asked for them.
+    Notified(Bytes),
+    /// A signal, or pushes in the mailbox.
+    Signalled,
+}
+
+impl Connection<'_> {
+    async fn run(&mut self) -> io::Result<()> {
+        loop {
+            if !self.session.client.mailbox.is_empty() {
+                self.send_pushes().await?;
+            }
+            if self.input.is_ahead() {
+                tokio::task::yield_now().await;
+            }
+            let event = match self.session.client.signal() {
+                Signal::Kill => return Ok(()),
+                Signal::Drain => {
+                    for _ in 0..LAST_LOOKS {
+                        // § Where a pipeline says that the connection is to end, what it ran is still in the buffer.
+                        if self.answer_arrived().await? == Flow::Close || !self.input.has_unread() {
+                            break;
+                        }
+                    }
+                    return self.farewell().await;
+                }
+                Signal::Leave => match self.wait_until_quiet().await {
+                    Some(event) => event,
+                    // The timer may be noticed before what has arrived.
+                    None if self.input.has_unread() => continue,
+                    None => return self.farewell().await,
+                },
+                Signal::None | Signal::Trim => self.wait().await,
+            };
+            match event {
+                // A peer that has shut down its sending side may still read.
+                Event::Read(Ok(0)) => return self.farewell().await,
+                Event::Read(Ok(count)) => {
+                    let count = count + self.gather();
+                    self.shared.stats.count_read(count as u64);
+                    let account = self.output.account();
+                    // Sending more is no progress for a client that leaves its replies unread.
+                    if (account.bytes_in(Buffer::Requests) > 0 || self.grant.is_held())
+                        && self.output.waiting_bytes() == 0
+                    {
+                        account.note_progress(count as u64);
+                    }
+                    if self.answer().await? == Flow::Close {
+                        return self.farewell().await;
+                    }
+                    self.session.forget_redirect(|| self.buffer.is_empty() && !self.input.has_unread());
+                }
+                Event::Read(Err(error)) => return Err(error),
+                Event::Writable(writable) => {
+                    writable?;
+                    self.send()?;
+                }
+                Event::Notified(push) => {
+                    self.output.reply.append_raw(&push);
+                    self.send()?;
+                }
+                Event::Signalled if self.session.client.should_trim() => self.trim(),
+                Event::Signalled => (),
+            }
+        }
+    }
+
+    async fn send_pushes(&mut self) -> io::Result<()> {
+        self.output.take_some_pushes(&self.session.client);
+        let had_backlog = self.output.waiting_bytes() > 0;
+        self.send()?;
+        if !self.session.client.mailbox.is_empty() {
+            if had_backlog && self.output.waiting_bytes() == 0 {
+                self.session.client.announce_pushes();
+            }
+            // Publishers on other threads could keep this task running for ever.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// `None` once the client has been silent for [`QUIET`].
+    async fn wait_until_quiet(&mut self) -> Option<Event> {
+        let quiet_at = self.quiet_at.take().unwrap_or_else(|| tokio::time::Instant::now() + QUIET);
+        let event = tokio::time::timeout_at(quiet_at, self.wait()).await.ok();
+        self.quiet_at = matches!(event, Some(Event::Signalled)).then_some(quiet_at);
+        event
+    }
+
+    async fn wait(&mut self) -> Event {
+        let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
+        let has_room = self.output.has_room(output_bytes_max);
+        let wanted = self.next_read_bytes();
+        let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
+        let bytes = announced + queued_bytes;
+        let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
+        let need = (needs_grant && !self.grant.covers(bytes)).then(|| {
+            // This may be the connection's first request.
+            self.session.refresh_permissions(&self.shared.users);
+            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, &self.shared.local)
+        });
+        let Session { client, notifications, .. } = &mut self.session;
+        let read = async {
+            if client.account.bytes_in(Buffer::Requests) > 0 {
+                let _served = client.account.enter(Activity::Served);
+                client.account.wait_to_read().await;
+            }
+            if let Some(need) = need.filter(|_| !self.lacks_memory) {
+                self.input.readable().await?;
+                let _served = client.account.enter(Activity::Served);
+                let has_arrived = || self.buffer.len() + self.input.unread_bytes() >= need.expected_bytes;
+                self.lacks_memory = !Box::pin(self.grant.ask(need, &has_arrived)).await;
+            }
+            let is_small = announced < LARGE_BYTES_MIN && !(needs_grant && client.account.budget().room.is_tight());
+            let (wanted, end) = if self.lacks_memory {
+                (READ_BYTES_MIN, announced.min(self.buffer.len()))
+            } else {
+                (wanted, announced)
+            };
+            if self.buffer.len() < LARGE_BYTES_MIN && (is_small || self.lacks_memory) {
+                return fill(&mut self.input, &mut self.buffer, wanted).await;
+            }
+            if let Some(need) = need.filter(|_| !self.lacks_memory) {
+                reserve_expected(&mut self.buffer, need, &client.account);
+            }
+            fill_word(&mut self.input, &mut self.buffer, wanted, end).await
+        };
+        tokio::select! {
+            biased;
+            writable = self.output.writable() => Event::Writable(writable),
+            read = read => Event::Read(read),
+            // After reading, or a stream of pushes would keep a subscriber's requests from being read.
+            () = client.signalled() => Event::Signalled,
+            push = notified(notifications), if has_room => Event::Notified(push),
+        }
+    }
+
+    /// Reads what has arrived behind a large request, so that a pipeline of such requests shares its log entries.
+    /// Returns how many bytes that was. An error or the end of the stream shows again at the next read.
+    fn gather(&mut self) -> usize {
+        let (before, awaited) = (self.buffer.len(), self.reader.wanted());
+        if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
+            || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
+            || awaited >= LARGE_BYTES_MIN
+            || self.session.must_authenticate(&self.shared.access())
+            || !self.output.account().has_room()
+            || !self.output.account().budget().may_gather()
+            || !self.input.has_unread()
+        {
+            return 0;
+        }
+        self.buffer.reserve(GATHERED_BYTES_MAX - before);
+        while let room @ 1.. = GATHERED_BYTES_MAX - self.buffer.len()
+            && let Some(Ok(1..)) = self.input.read_buf(&mut (&mut self.buffer).limit(room)).now_or_never()
+        {}
+        self.publish_memory();
+        self.buffer.len() - before
+    }
+
+    /// Answers all requests that are complete.
+    async fn answer(&mut self) -> io::Result<Flow> {
+        self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { self.kept_bytes_max() } else { READ_BYTES_MIN };
+        if self.lacks_memory
+            && let Some(transaction) = &mut self.session.transaction
+        {
+            transaction.abort_for_memory();
+        }
+        loop {
+            if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
+                return Ok(Flow::Close);
+            }
+            let is_stranger = self.session.must_authenticate(&self.shared.access());
+            // AUTH lifts the limits for the very next request.
+            let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
+            self.session.sampler.begin_pipeline();
+            let (consumed, malformed) = self.decode(requests_max);
+            if !self.requests.is_empty() && self.answer_turn().await? == Flow::Close {
+                return Ok(Flow::Close);
+            }
+            let last = self.requests.len() < requests_max;
+            if let Some(error) = malformed {
+                if matches!(error, ProtocolError::RequestTooBig) {
+                    self.shared.stats.query_overflows.fetch_add(1, Ordering::Relaxed);
+                }
+                self.refuse(&format!("ERR {error}"));
+                return Ok(Flow::Close);
+            }
+            self.consume(consumed);
+            if self.session.meets.is_some() {
+                // Nothing but the socket lasts, as the next program's standard input, if that is free.
+                let is_plain = self.buffer.is_empty() && self.session.protocol == Protocol::Resp2;
+                // § It would come back as the default user.
+                let is_default = self.session.client.user() == DEFAULT_USER;
+                self.is_kept = is_plain && is_default && self.may_be_kept && self.output.withhold(b"+OK\r\n");
+                return Ok(Flow::Close);
+            }
+            let discards = last && self.refuse_oversized();
+            let reply_bytes = self.output.reply.len();
+            self.send()?;
+            if let Some(times) = self.session.sampler.end_pipeline() {
+                self.shared.note_write_stages(times);
+            }
+            if is_stranger {
+                self.limit_stranger(reply_bytes).await?;
+            }
+            if last && !discards {
+                break;
+            }
+        }
+        self.publish_memory();
+        Ok(Flow::Continue)
+    }
+
+    async fn make_room(&mut self) -> io::Result<Flow> {
+        let bytes_max = self.shared.parameters.tunables().client_output_limit;
+        tokio::select! {
+            biased;
+            made = self.output.make_room(bytes_max) => made.map(|()| Flow::Continue),
+            // A client that reads nothing must not hold up a stop for as long as it likes.
+            () = self.session.client.killed() => Ok(Flow::Close),
+            never = self.input.read_ahead(&self.shared.local) => match never {},
+        }
+    }
+
+    /// Answers the unfinished request with an error if its announced lengths are too large, or too large for the memory
+    /// that is left. The rest of it is read and discarded, so that a client which sends a whole request before it reads
+    /// keeps its connection.
+    fn refuse_oversized(&mut self) -> bool {
+        let Some(word) = self.reader.awaited_word(&self.buffer) else { return false };
+        let of_memory = if std::mem::take(&mut self.lacks_memory) { Err(WireError::NoMemoryLeft) } else { Ok(()) };
+        let Err(error) = size_limits::check_announced(&word).and(of_memory) else { return false };
+        if let Some(row) = size_limits::row_of(&word.before) {
+            self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
+        }
+        self.reader.discard_request();
+        self.refuse(&error.to_string());
+        true
+    }
+
+    /// After a pipeline that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
+    async fn limit_stranger(&mut self, reply_bytes: usize) -> io::Result<()> {
+        if !self.session.must_authenticate(&self.shared.access()) {
+            self.unread_unauthenticated = 0;
+            return Ok(());
+        }
+        self.unread_unauthenticated = (self.unread_unauthenticated + reply_bytes).min(self.output.waiting_bytes());
+        if self.unread_unauthenticated > UNREAD_BYTES_MAX_UNAUTHENTICATED {
+            tracing::debug!(client = self.session.client.id, "closing a client that neither authenticates nor reads");
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        // Each of its requests costs a system call, and one read can bring hundreds of them.
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
+    /// The most that is read at a time, that needs no grant, and that an empty read buffer keeps.
+    fn kept_bytes_max(&self) -> usize {
+        if self.output.account().budget().room.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
+    }
+
+    fn next_read_bytes(&self) -> usize {
+        if self.session.must_authenticate(&self.shared.access()) {
+            return READ_BYTES_UNAUTHENTICATED;
+        }
+        next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought).max(self.read_bytes)
+    }
+
+    /// § Answers the requests that have already arrived. Closing a socket with unread data makes the kernel reset it,
+    /// which can lose replies in transit.
+    async fn answer_arrived(&mut self) -> io::Result<Flow> {
+        let wanted = self.next_read_bytes();
+        let arrived = fill(&mut self.input, &mut self.buffer, wanted);
+        match tokio::time::timeout(LAST_LOOK, arrived).await {
+            Ok(Ok(1..)) => self.answer().await,
+            Ok(_) | Err(_) => Ok(Flow::Continue),
+        }
+    }
+
+    fn decode(&mut self, requests_max: usize) -> (usize, Option<ProtocolError>) {
+        let tunables = self.shared.parameters.tunables();
+        let (word_bytes_max, request_bytes_max) =
+            (tunables.proto_max_bulk_len as u64, tunables.client_query_buffer_limit);
+        self.reader.set_limits(ReadLimits { word_bytes_max, request_bytes_max, requests_max });
+        self.reader.set_authenticated(!self.session.must_authenticate(&self.shared.access()));
+        self.requests.clear();
+        let (mut decoded, names) =
+            (self.reader.decode(&self.buffer, &mut self.requests), &self.shared.local.command_names);
+        if names.has_changes() {
+            decoded = self.requests.replace_names(&self.buffer, |args| names.replacement(args)).and(decoded);
+        }
+        match decoded {
+            Ok(consumed) => (consumed, None),
+            Err(error) => (0, Some(error)),
+        }
+    }
+
+    async fn answer_turn(&mut self) -> io::Result<Flow> {
+        let client = self.session.client.clone();
+        let _served = client.account.enter(Activity::Served);
+        client.account.has_backlog.store(self.input.is_ahead(), Ordering::Relaxed);
+        if self.grant.is_held() {
+            self.grant.settle();
+        }
+        // UNWATCH, EXEC, UNSUBSCRIBE and the others that end all of those names have a single word.
+        let is_long = self.requests.has_wide()
+            || (self.session.holds_many_names() && self.requests.word_counts().any(|count| count == 1));
+        if is_long {
+            task::move_to(Place::Aside).await;
+        }
+        let pipeline = Pipeline {
+            shared: self.shared,
+            session: &mut self.session,
+            output: &mut self.output,
+            requests: &self.requests,
+            bytes: &self.buffer,
+            batch: &mut self.batch,
+        };
+        // Poll the pipeline first, so that a pipeline that never waits skips the check for a kill. Dropping the
+        // pipeline abandons its replies, but only those ops that are not proposed yet.
+        let flow = tokio::select! {
+            biased;
+            flow = pipeline.run() => flow,
+            () = client.killed() => Ok(Flow::Close),
+            never = self.input.read_ahead(&self.shared.local) => match never {},
+        };
+        if is_long {
+            task::move_to(Place::Worker).await;
+        }
+        flow
+    }
+
+    /// Answers a request that does not reach the pipeline. CLIENT REPLY applies as to any other.
+    fn refuse(&mut self, error: &str) {
+        self.output.take_pushes(&self.session.client.mailbox);
+        self.session.abort_transaction();
+        let mark = self.output.reply.len();
+        self.output.reply.error(error);
+        self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
+        match self.session.reply_mode {
+            ReplyMode::On => (),
+            ReplyMode::Off => self.output.reply.truncate(mark),
+            ReplyMode::SkipNext | ReplyMode::SkipThis => {
+                self.output.reply.truncate(mark);
+                self.session.reply_mode = ReplyMode::On;
+            }
+        }
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.brought = self.brought.max(bytes);
+        if bytes > 0 {
+            self.lacks_memory = false;
+            if self.grant.is_held() {
+                self.grant.finish(self.session.queued_bytes());
+            }
+        }
+        let rest_bytes = self.buffer.len() - bytes;
+        // The start of the next request would keep all of a large buffer alive.
+        if bytes > READ_BYTES_MIN && bytes > 2 * self.kept_bytes_max().max(rest_bytes) {
+            self.buffer = BytesMut::from(&self.buffer[bytes..]);
+        } else if bytes < self.buffer.len() {
+            self.buffer.advance(bytes);
+        } else if self.buffer.capacity() > READ_BYTES_MIN && self.buffer.capacity() > self.kept_bytes_max() {
+            self.buffer = BytesMut::new();
+        } else {
+            self.buffer.clear();
+        }
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        let before = self.output.written_bytes;
+        self.output.send()?;
+        self.shared.stats.count_write(self.output.written_bytes - before);
+        Ok(())
+    }
+
+    fn publish_memory(&self) {
+        let memory = &self.session.client.memory;
+        memory.query_bytes.store(self.buffer.len(), Ordering::Relaxed);
+        memory.query_free_bytes.store(self.buffer.capacity() - self.buffer.len(), Ordering::Relaxed);
+        let transaction_bytes = self.session.transaction_bytes();
+        memory.transaction_bytes.store(transaction_bytes, Ordering::Relaxed);
+        let bytes = self.buffer.len() + transaction_bytes;
+        self.output.account().set(Buffer::Requests, if bytes < LARGE_BYTES_MIN { 0 } else { bytes });
+    }
+
+    /// Idle: gives back what it does not need.
+    fn trim(&mut self) {
+        if self.buffer.is_empty() {
+            self.buffer = BytesMut::new();
+            self.brought = 0;
+            self.requests = Requests::default();
+            self.batch = RequestBatch::default();
+        }
+        self.output.trim();
+        self.session.client.mailbox.trim();
+        self.publish_memory();
+    }
+
+    /// Sends what is left, within bounds, and ends.
+    async fn farewell(&mut self) -> io::Result<()> {
+        let client = self.session.client.clone();
+        if client.signal() == Signal::Kill {
+            return Ok(());
+        }
+        tokio::select! {
+            drained = tokio::time::timeout(FAREWELL_WAIT_MAX, self.output.drain()) => drained.unwrap_or(Ok(())),
+            () = client.killed() => Ok(()),
+        }
+    }
+}
+
+/// Ends with the next push; never for a client that wants none. Cancel-safe.
+async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Bytes {
+    while let Some(receiver) = notifications {
+        match receiver.recv().await {
+            Ok(push) => return push,
+            // What a slow client has missed it learns by MOVED.
+            Err(RecvError::Lagged(_)) => (),
+            Err(RecvError::Closed) => *notifications = None,
+        }
+    }
+    std::future::pending().await
+}

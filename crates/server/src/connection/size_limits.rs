@@ -1,0 +1,63 @@
+//! The limits on keys and commands, checked when a word's length is announced and before its bytes are buffered.
+//!
+//! `server/execute/dispatch.rs` checks the same limits on complete requests, which covers keys whose position depends
+//! on later words. The limits that need no knowledge of commands are in `protocol/limits.rs`.
+
+use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use kvorum_command::{Flag, NodeCommand, Row, Run, WireError};
+use kvorum_protocol::{Args, AwaitedWord};
+
+use crate::clients::{Need, Use};
+use crate::local_node::LocalNode;
+use crate::session::Session;
+
+/// No command has more options behind its value, so a request with more words to come repeats its first ones.
+const OPTION_COUNT_MAX: usize = 8;
+
+/// What a connection has to ask for before it reads on. Its buffer needs `announced_bytes` for the awaited word.
+#[cold]
+pub(super) fn need_of(
+    word: Option<AwaitedWord<'_>>,
+    announced_bytes: usize,
+    session: &Session,
+    local: &LocalNode,
+) -> Need {
+    let may_write = |word: AwaitedWord<'_>| {
+        let writes = |row: &&Row| row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Eval(_)));
+        row_of(&word.before).filter(writes).is_some_and(|row| session.permissions.allows_command(row, &word.before))
+    };
+    let expected_bytes = match word {
+        Some(AwaitedWord { before, word_count, .. }) if word_count > before.len() + OPTION_COUNT_MAX => {
+            (announced_bytes.div_ceil(before.len() + 1) * word_count).min(ARGUMENT_BYTES_MAX)
+        }
+        Some(_) | None => announced_bytes,
+    };
+    let is_write = word.is_some_and(may_write) || session.has_queued_write();
+    // A command that is queued, or split among groups, is copied more often.
+    let is_whole = session.transaction.is_none() && (local.config.cluster_enabled || local.has_single_group());
+    let purpose = match word.and_then(|word| row_of(&word.before)) {
+        Some(row) if is_write && is_whole && row.deletes_keys() => Use::Delete,
+        _ if is_write => Use::Write,
+        _ => Use::Other,
+    };
+    Need { announced_bytes, expected_bytes, queued_bytes: session.queued_bytes(), purpose }
+}
+
+/// The error for a request that is certain to be too large, whatever follows.
+pub fn check_announced(word: &AwaitedWord<'_>) -> Result<(), WireError> {
+    let is_key =
+        |row| kvorum_command::key_positions(row, word.word_count).any(|position| position == word.before.len());
+    if word.total_length > ARGUMENT_BYTES_MAX {
+        Err(WireError::CommandTooLarge)
+    } else if word.length > KEY_BYTES_MAX && row_of(&word.before).is_some_and(is_key) {
+        Err(WireError::KeyTooLong)
+    } else {
+        Ok(())
+    }
+}
+
+/// The command or subcommand that the first words of a request name.
+pub fn row_of(words: &Args<'_>) -> Option<&'static Row> {
+    let row = kvorum_command::table::lookup(words.get(0)?)?;
+    if row.is_container() { kvorum_command::table::subcommand(row, words.get(1)?) } else { Some(row) }
+}

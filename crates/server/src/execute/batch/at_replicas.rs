@@ -1,0 +1,56 @@
+//! Answers a batch of reads at this node's followers. Hot path.
+//!
+//! `execute/pipeline/replica_reads.rs` collects the reads, and has their replicas confirmed.
+
+use kvorum_keyspace::Time;
+
+use crate::execute::batch::keyed_step::{LocalRead, read_from};
+use crate::execute::batch::large_reads::{bytes_of_job, within_room};
+use crate::execute::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
+use crate::session::ReplyLocation;
+
+impl RequestBatch {
+    /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
+    pub fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
+        let (mark, marking) = (pass.reply.total_len(), self.marking(pass));
+        let (mut ran, mut answered, mut declined, mut job_bytes) = (0, 0, 0, 0);
+        for (index, step) in self.steps.iter_mut().enumerate() {
+            if pass.reply.total_len() - mark + job_bytes > LOCAL_BYTES_MAX {
+                break;
+            }
+            ran += 1;
+            // § Without a confirmation, all the group's reads go to the leader, in order.
+            let Task::AtReplica { target, replica: Some((group, confirmation)) } = &step.task else {
+                declined += 1;
+                continue;
+            };
+            let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
+            let read = group.read_confirmed(*confirmation, |keyspace, time| {
+                if target.has_many_keys(&args) {
+                    return LocalRead::Due;
+                }
+                within_room(target.row, &args, &pass.shared.reply_limits(), pass.reply, |reply| {
+                    read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
+                })
+            });
+            match read {
+                Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
+                Some(LocalRead::Compute(mut job)) => {
+                    job_bytes += bytes_of_job(&mut job);
+                    self.jobs.push(Job { step: index, job });
+                }
+                // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
+                // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends
+                // here, or the reads behind this one could be answered from an older state than the leader's.
+                Some(LocalRead::Due | LocalRead::NotOwned) | None => {
+                    pass.reply.truncate(start);
+                    declined += u64::from(!group.leads());
+                    break;
+                }
+            }
+            answered += u64::from(!group.leads());
+        }
+        pass.shared.stats.replica_reads.count(answered, declined);
+        ran
+    }
+}

@@ -1,0 +1,205 @@
+//! Reads and writes whose replies are large copies, and so need room (`server/clients/budget/`).
+//!
+//! § A read without room drops its records and is cut off its batch, with all steps behind it. It then begins the
+//! connection's next batch, so no later command overtakes it. That is possible only if no write follows it, so a read
+//! that is known to be large ends its batch.
+
+use std::collections::VecDeque;
+
+use kvorum_command::{Category, Row, WireError, keys_of};
+use kvorum_keyspace::Marking;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
+use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::task;
+
+use crate::clients::{ADMITTED_BYTES_MIN, ReplyLimits, Reservation, Shortage};
+use crate::execute::batch::request_batch::{Job, LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
+use crate::session::{Admitted, ReplyLocation};
+
+/// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
+const COMPUTED_BYTES: usize = 1 << 20;
+/// A read with fewer words is a job if its reply copies much. MGET and its kind are not, nor SORT_RO with patterns.
+const METERED_WORDS_MIN: usize = 256;
+
+/// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
+#[inline]
+pub fn within_room<T>(
+    row: &Row,
+    args: &Args<'_>,
+    limits: &ReplyLimits<'_>,
+    reply: &mut Reply,
+    run: impl FnOnce(&mut Reply) -> T,
+) -> T {
+    let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN || row.check_reach.is_some());
+    if is_metered {
+        reply.set_meter(limits.budget.room.replies.clone());
+    }
+    let outcome = run(reply);
+    if is_metered && !reply.end_meter(start) {
+        WireError::NoMemoryLeft.reply(reply);
+    }
+    outcome
+}
+
+/// What a job counts towards the local replies of its batch. A reply of unknown size fills the batch.
+pub(super) fn bytes_of_job(job: &mut kvorum_command::Job) -> usize {
+    job.cold_read().map_or(LOCAL_BYTES_MAX + 1, |read| read.reply_bytes())
+}
+
+/// What a read that is answered later counts towards `LATER_WORDS_MAX`. Where strings may be cold, their present length
+/// counts too, as it does for local replies.
+#[inline]
+pub(super) fn later_words_of(row: &Row, args: &Args<'_>, load: &Load) -> usize {
+    let keyspace = load.group.keyspace();
+    if !keyspace.has_stubs() || args.len() >= LATER_WORDS_MAX || !row.categories.contains(&Category::String) {
+        return args.len();
+    }
+    let bytes_at = |key: &[u8]| {
+        keyspace.read_isolated(KeySlot::of_key(key), load.database, |bucket| bucket.value_len(key, Timestamp(0)))
+    };
+    args.len() + keys_of(row, args).filter_map(bytes_at).sum::<usize>() / (LOCAL_BYTES_MAX / LATER_WORDS_MAX)
+}
+
+impl AsMut<kvorum_command::Job> for Job {
+    fn as_mut(&mut self) -> &mut kvorum_command::Job {
+        &mut self.job
+    }
+}
+
+impl RequestBatch {
+    /// Reads that run again have left their marks already. A second read would also bring cold strings back to memory.
+    #[inline]
+    pub(super) fn marking(&self, pass: &Pass<'_>) -> Marking {
+        let marking = pass.session.marking(&pass.shared.local);
+        Marking { untouched: marking.untouched || self.reservation.is_some(), ..marking }
+    }
+
+    #[inline]
+    pub fn lists_much(&self) -> bool {
+        self.listed_bytes as u64 >= ASKED_BYTES_MIN
+    }
+
+    /// § Makes room for the replies of the batch's writes before they are proposed, since apply cannot wait. A write
+    /// with a very large reply is alone in its batch, and is refused if there is no room.
+    pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Grant> {
+        let grant = pass.shared.clients.budget.grant_listed(self.listed_bytes).await;
+        if let (None, [step]) = (&grant, &mut self.steps[..]) {
+            let (start, error) = (pass.reply.len(), WireError::NoMemoryLeft);
+            error.reply(pass.reply);
+            step.task = Task::Refused { row: step.task.row(), error };
+            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
+            self.loads.clear();
+        }
+        grant
+    }
+
+    /// Runs a batch's first pass. Returns how many steps it ran.
+    #[inline]
+    pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
+        self.steps.first().and_then(|step| step.task.row()).into_iter().for_each(|row| task::name_command(row.name));
+        match self.steps.first().map(|step| &step.task) {
+            Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
+            _ => {
+                self.warm(pass);
+                self.execute(0..self.steps.len(), pass)
+            }
+        }
+    }
+
+    /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so
+    /// no earlier step can have one. Returns how many steps remain.
+    pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
+        let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
+        let ReplyLocation::Own { start, end } = step.location else { return ran };
+        // § Shared values need no room, but count while they are sent. So a steady load of hot reads would keep the
+        // waiting reads out for ever.
+        let overtakes = self.reservation.is_none()
+            && account.has_waiting_reads()
+            && pass.reply.total_len_of(&(start..end)) >= ADMITTED_BYTES_MIN;
+        if !step.changes_nothing() || (!overtakes && account.try_admit(end - start)) {
+            return ran;
+        }
+        pass.reply.take_back(start);
+        step.location = ReplyLocation::Pending;
+        self.shortage = overtakes.then_some(Shortage::OF_TURN);
+        if ran > 1 || overtakes {
+            return ran - 1;
+        }
+        account.reserve_deferred().await;
+        self.steps.truncate(1);
+        self.begin(pass)
+    }
+
+    /// Long computations run where they block nobody. Reads at the end may be left undone, and `cut` then says so.
+    pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
+        let mut jobs = VecDeque::from(std::mem::take(&mut self.jobs));
+        jobs.retain(|job| self.cut.is_none_or(|cut| job.step < cut));
+        jobs.make_contiguous().sort_unstable_by_key(|job| job.step);
+        // § A write may be under way although its step is pending.
+        let repeatable_from = self.steps.iter().rposition(|step| !step.changes_nothing()).map_or(0, |last| last + 1);
+        let (client, mut reserved, mut bytes) = (&pass.session.client, self.reservation.take().map(|own| *own), 0);
+        while let Some(first) = jobs.front_mut() {
+            if bytes >= COMPUTED_BYTES && first.step >= repeatable_from {
+                self.cut = Some(first.step);
+                return;
+            } else if bytes > REPLY_BYTES_MAX {
+                *first.job = kvorum_command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
+            }
+            match Admitted::first_of(
+                jobs.make_contiguous(),
+                reserved.take(),
+                &pass.shared.reply_limits(),
+                &client.account,
+            )
+            .await
+            {
+                Ok(admitted) => {
+                    let job = jobs.pop_front().expect("the first job was admitted");
+                    bytes += self.finish_job(job, admitted, pass).await;
+                }
+                Err(shortage) => {
+                    while let Some(job) = jobs.pop_back_if(|job| job.step >= repeatable_from) {
+                        self.cut = Some(job.step);
+                    }
+                    if jobs.is_empty() {
+                        self.shortage = Some(shortage);
+                        return;
+                    }
+                    let held_bytes = jobs.iter_mut().filter_map(|own| Some(own.job.cold_read()?.hot_bytes)).sum();
+                    reserved = Some(Box::pin(Reservation::wait_holding(client, shortage, held_bytes)).await);
+                }
+            }
+        }
+    }
+
+    /// Returns the length of the reply.
+    async fn finish_job(&mut self, Job { step, mut job }: Job, admitted: Admitted, pass: &Pass<'_>) -> usize {
+        if planted::is(Bug::LookupAfterFetch)
+            && job.cold_read().is_some()
+            && self.loads.last().is_some_and(|load| load.wrote)
+        {
+            return 0;
+        }
+        let mut reply = Reply::new(pass.session.protocol);
+        let rest = match job.cold_read().filter(|read| read.is_brief()) {
+            Some(read) => read.answer(&mut reply),
+            None => Some(job),
+        };
+        let reply = match rest {
+            Some(job) => admitted.compute(|reply| job.run(reply), &pass.shared.reply_limits(), pass.session).await,
+            None => Some(reply),
+        };
+        let Some(mut reply) = reply else {
+            // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
+            self.steps[step].location = ReplyLocation::Unknown;
+            return 0;
+        };
+        let (bytes, end) = (reply.total_len(), u32::try_from(reply.len()).expect("a reply is below 4 GiB"));
+        self.steps[step].location = ReplyLocation::Foreign { buffer: self.buffers.len() as u32, start: 0, end };
+        self.buffers.push(reply.take_replies());
+        bytes
+    }
+}

@@ -1,0 +1,87 @@
+//! PUBLISH and SPUBLISH inside a transaction or script.
+//!
+//! § A message goes out only after the request's writes have been committed, and not at all if the request is
+//! discarded. The leader publishes it when it applies the entry, so messages leave in the order of the writes that they
+//! announce.
+
+use std::ops::RangeFrom;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_command::{Audience, ChannelKind, WireError};
+use kvorum_group::Evaluation;
+use kvorum_protocol::{Args, Reply};
+
+use crate::commands::count_elsewhere;
+use crate::execute::evaluate::request::{Answer, Caller, Message};
+use crate::execute::evaluate::run::{Interruption, Running};
+use crate::pubsub;
+use crate::pubsub::{MessageId, Messaging};
+
+/// Applying an entry must not take long, so a request with more messages leaves them to its connection.
+const MESSAGES_AT_APPLY_MAX: usize = 1024;
+
+impl Running<'_, '_> {
+    /// Keeps the message, and answers with the number of receivers that it has now.
+    pub fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let (channel, body, shared) = (&args[1], &args[2], &self.caller.shared);
+        if let Err(error) = pubsub::check_message(channel, body) {
+            WireError::from(error).reply(reply);
+            return Ok(());
+        }
+        let (mut remote_count, partial) = shared.remote_listeners.count(Audience::Receivers, kind, channel);
+        if !partial.is_empty() {
+            // § Only a thread of its own can wait for a peer. The answer needs nothing of this group's proposer.
+            self.begin_long_work()?;
+            let messaging = shared.messaging();
+            let asking = count_elsewhere(&messaging, Audience::Receivers, kind, channel);
+            remote_count = tokio::runtime::Handle::current().block_on(asking);
+        }
+        reply.integer(shared.pubsub.own_count(Audience::Receivers, kind, channel).saturating_add(remote_count) as i64);
+        self.messages.push(Message {
+            kind,
+            channel: Bytes::copy_from_slice(channel),
+            body: Bytes::copy_from_slice(body),
+            id: None,
+        });
+        Ok(())
+    }
+}
+
+impl Answer {
+    /// Hands the messages of a request that was just kept to its entry, unless the connection has to publish them.
+    /// `places` numbers the messages of the call.
+    pub fn hand_over_messages(
+        &mut self,
+        places: &mut RangeFrom<u32>,
+        caller: &Caller,
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        self.has_published = (1..=MESSAGES_AT_APPLY_MAX).contains(&self.messages.len());
+        if !self.has_published {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.messages);
+        if let Some(call) = caller.call {
+            messages.iter_mut().zip(places).for_each(|(message, place)| message.id = Some(MessageId::new(call, place)));
+            self.handed_over = messages.clone();
+        }
+        // Weak, because an entry that is never applied must not keep the node's state alive.
+        let shared = Arc::downgrade(&caller.shared);
+        evaluation.at_apply(move || {
+            if let Some(shared) = shared.upgrade() {
+                messages.iter().for_each(|message| message.publish(&shared.messaging()));
+            }
+        });
+        evaluation.keep();
+    }
+}
+
+impl Message {
+    /// The publisher has its reply already, so a message that cannot be delivered is dropped.
+    pub fn publish(&self, messaging: &Messaging<'_>) {
+        if pubsub::publish_as(self.id, messaging, self.kind, &self.channel, &self.body).is_err() {
+            messaging.subscriptions.metrics.messages_dropped.increment(1);
+        }
+    }
+}

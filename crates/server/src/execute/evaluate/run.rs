@@ -1,0 +1,367 @@
+//! Runs one transaction, script or plain command, and each command with keys that it holds.
+//!
+//! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
+
+use kvorum_command::{
+    ChannelKind, Flag, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument,
+};
+use kvorum_group::{Evaluation, Group};
+use kvorum_keyspace::NotOwned;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::Reservation;
+use kvorum_script::{Origin, Stop};
+
+use crate::execute::evaluate::note::Note;
+use crate::execute::evaluate::planned::can_be_planned;
+use crate::execute::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
+use crate::execute::evaluate::tally::Tally;
+use crate::execute::evaluate::waiters_turn::WaitersTurn;
+use crate::execute::evaluate::whole_keyspace::is_whole_keyspace;
+use crate::forward::{refusal_at, target_of};
+use crate::pubsub::Source;
+use crate::session::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
+
+/// With so many bytes of replies, a connection's further requests wait for its next chunk.
+const REPLIES_BYTES_MAX: usize = 1 << 20;
+/// The same for the replies of a forwarded call's requests that only read, which are logged if a write follows.
+const NOTED_READ_BYTES_MAX: usize = 64 << 10;
+const USUAL_REPLY_BYTES: usize = 48;
+/// The most that a request's reply, or a script's heap and writes, may take in a brief evaluation.
+pub const BRIEF_BYTES_MAX: usize = 1 << 20;
+
+/// The evaluation of one request.
+pub struct Running<'a, 'e> {
+    pub caller: &'a Caller,
+    /// `None` while a script without keys is tried on whichever node the client has asked.
+    pub place: Option<Place<'a, 'e>>,
+    /// SELECT changes it for the rest of the transaction or script.
+    pub database: u8,
+    /// CLIENT CACHING YES changes it for the rest of the transaction.
+    pub cueing: Option<Cueing>,
+    pub pieces: Vec<Piece>,
+    pub messages: Vec<Message>,
+    pub tally: Tally,
+    /// The memory of a request without a place. The others use that of their evaluation.
+    pub own_reservation: Option<Reservation>,
+}
+
+/// Where a request with keys runs.
+pub struct Place<'a, 'e> {
+    pub group: &'a Group,
+    pub key_slot: KeySlot,
+    pub evaluation: &'a mut Evaluation<'e>,
+    /// See [`Series::publishing_count`].
+    pub may_publish: bool,
+    pub waiters: Option<&'a WaitersTurn>,
+}
+
+/// How one command of a transaction runs.
+enum Step {
+    Keyed(Target),
+    Script,
+    Whole(NodeCommand),
+    Publish(ChannelKind),
+    /// Its count of keys is wrong, which is an error of this command alone.
+    Malformed(WireError),
+    /// It touches no keys, so the connection runs it.
+    AfterCommit,
+}
+
+/// Why a request has ended without a result.
+#[derive(Debug)]
+pub enum Interruption {
+    /// A script without keys has come to a command with this key slot, and is to be routed by it.
+    NeedsKeys(KeySlot),
+    /// A slot has left the group, the leadership is ending, the reply has to wait for room, or the request has overrun
+    /// or would publish too early.
+    Reroute,
+    Stopped(Stop),
+    Refused(WireError),
+}
+
+/// Answers the first requests, as many as the entry has room for. The others have not run.
+pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &mut Evaluation<'_>) -> Vec<Answer> {
+    let (mut answers, mut reply_bytes, mut read_bytes) = (Vec::with_capacity(series.requests.len()), 0, 0);
+    // Up to the last request that has written or published.
+    let (mut noted_count, mut places) = (0, 0..);
+    let mut waiters = WaitersTurn::of(series, group);
+    for (index, (request, key_slot)) in series.requests.iter().enumerate() {
+        if waiters.as_mut().is_some_and(|waiters| waiters.comes_before(index, request, group, evaluation)) {
+            break;
+        }
+        let (first_op, may_publish) = (evaluation.op_count(), index < series.publishing_count);
+        evaluation.begin_request(caller.may_plan && can_be_planned(request));
+        let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
+        let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
+        answer.hand_over_messages(&mut places, caller, evaluation);
+        let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
+        let bytes = answer.pieces.iter().map(bytes_of).sum::<usize>();
+        reply_bytes += bytes;
+        if evaluation.op_count() > first_op || answer.has_published {
+            noted_count = index + 1;
+        } else if caller.call.is_some() {
+            read_bytes += bytes;
+        }
+        // § The messages of later requests must not overtake those that are left to the connection.
+        let has_messages = !answer.messages.is_empty();
+        answers.push(answer);
+        if has_messages
+            || evaluation.is_full()
+            || reply_bytes >= REPLIES_BYTES_MAX
+            || read_bytes >= NOTED_READ_BYTES_MAX
+        {
+            break;
+        }
+    }
+    // The origin can run the requests behind those again, so their replies stay out of the log.
+    if caller.call.is_some() && noted_count > 0 {
+        evaluation.leave_note(Note::of_evaluated(&answers[..noted_count]));
+    }
+    answers
+}
+
+/// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node
+/// has no room for its reply.
+pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
+    answer(request, caller, None)
+}
+
+fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
+    let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
+    reply.reserve(USUAL_REPLY_BYTES);
+    let mut running = Running {
+        caller,
+        place,
+        database: caller.database,
+        cueing: caller.cueing,
+        pieces: Vec::new(),
+        messages: Vec::new(),
+        tally: Tally::default(),
+        own_reservation: None,
+    };
+    let result = match &request.work {
+        Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
+        Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
+        Work::Command(command) => running.plain(command, &mut reply),
+    };
+    let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
+    // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
+    // shares with the keyspace cost one more copy.
+    let copied_bytes = if reply.total_len() > reply.len() { 2 * reply_bytes } else { reply_bytes };
+    let has_room = || reply_bytes <= BRIEF_BYTES_MAX || caller.shared.clients.budget.room.replies.add(copied_bytes);
+    let result =
+        result.and_then(|()| if has_room() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
+    let result =
+        result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
+    let Running { place, mut pieces, mut messages, tally, .. } = running;
+    if let Some(Place { evaluation, .. }) = place {
+        if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
+    }
+    if let Err(interruption) = result {
+        (pieces, messages, reply) = (Vec::new(), Vec::new(), Reply::new(caller.protocol));
+        match interruption {
+            Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
+            Interruption::Reroute => return Err(None),
+            Interruption::Stopped(stop) if matches!(request.work, Work::Script(_)) => stop.reply(&mut reply),
+            Interruption::Stopped(stop) => reply.error(&format!("EXECABORT Transaction discarded because of: {stop}")),
+            Interruption::Refused(error) => {
+                caller.shared.stats.note_spread_refusal(&error);
+                error.reply(&mut reply);
+            }
+        }
+    }
+    pieces.push(Piece::Reply(reply.into_bytes()));
+    Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began), ..Answer::default() })
+}
+
+impl Running<'_, '_> {
+    fn transaction(
+        &mut self,
+        commands: &[Queued],
+        watched: Option<&Watched>,
+        reply: &mut Reply,
+    ) -> Result<(), Interruption> {
+        let mut steps: Vec<Step> = commands.iter().map(|command| self.check(command)).collect::<Result<_, _>>()?;
+        // Without keys, the connection publishes in turn with its other commands, such as SUBSCRIBE. § It first sends
+        // the messages of scripts, so a PUBLISH ahead of a script has to go with those.
+        if self.place.is_none() {
+            let last = steps.iter_mut().rev().take_while(|step| !matches!(step, Step::Script));
+            last.filter(|step| matches!(step, Step::Publish(_))).for_each(|step| *step = Step::AfterCommit);
+        }
+        if let Some(watched) = watched
+            && !self.holds(watched)?
+        {
+            reply.null_array();
+            return Ok(());
+        }
+        reply.array(commands.len());
+        let mut sent_bytes = 0;
+        for (index, (Queued { row, args }, step)) in commands.iter().zip(steps).enumerate() {
+            let (args, mark) = (args.args(), reply.len());
+            self.caller.shared.monitors.feed(Source::Client(self.caller.client.addr), self.database, &args);
+            match step {
+                Step::Keyed(target) => self.keyed(target, &args, reply)?,
+                Step::Script => self.script(row, &args, reply)?,
+                Step::Whole(command) => self.whole(command, &args, reply)?,
+                Step::Publish(kind) => self.publish_later(kind, &args, reply)?,
+                Step::Malformed(error) => error.reply(reply),
+                Step::AfterCommit => {
+                    self.prepare_for(row, &args);
+                    sent_bytes += reply.total_len();
+                    self.pieces.extend([Piece::Reply(reply.take()), Piece::Command(index)]);
+                    continue;
+                }
+            }
+            if sent_bytes + reply.total_len() > REPLY_BYTES_MAX {
+                return Err(Interruption::Refused(TransactionError::AbortedBy(WireError::ReplyTooLarge.into()).into()));
+            }
+            self.tally.count_reply(row, &reply.buffer()[mark..]);
+            if sent_bytes + reply.total_len() > BRIEF_BYTES_MAX {
+                self.begin_long_work()?;
+            }
+            if let Some(Place { evaluation, .. }) = self.place.as_mut().filter(|place| place.evaluation.is_brief()) {
+                evaluation.check_time(Boottime::now())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a plain command as a request batch would.
+    fn plain(&mut self, Queued { row, args }: &Queued, reply: &mut Reply) -> Result<(), Interruption> {
+        let (args, shared) = (args.args(), &self.caller.shared);
+        let Place { group, evaluation, .. } = self.place.as_ref().expect("a plain command is routed by its key");
+        let checked = target_of(row, &args, &shared.local)
+            .and_then(|target| refusal_at(group, target, &args, &shared.local).map_or(Ok(target), Err));
+        match checked {
+            Ok(target) => self.keyed(target, &args, reply)?,
+            // The cluster has got a second group. The connection splits the command, or refuses it.
+            Err(error) if error.is_cross_slot() => return Err(Interruption::Reroute),
+            // A delete ahead of it may make the room.
+            Err(WireError::OutOfMemory) if evaluation.chunk_has_written() => return Err(Interruption::Reroute),
+            Err(error) => return Err(Interruption::Refused(error)),
+        }
+        if reply.total_len() > REPLY_BYTES_MAX {
+            return Err(Interruption::Refused(WireError::ReplyTooLarge));
+        }
+        if reply.total_len() > BRIEF_BYTES_MAX { self.begin_long_work() } else { Ok(()) }
+    }
+
+    /// § To be called before a command that publishes; see [`Series::publishing_count`].
+    pub fn check_turn_to_publish(&self) -> Result<(), Interruption> {
+        if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
+    }
+
+    pub fn is_brief(&self) -> bool {
+        self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
+    }
+
+    /// See [`Evaluation::begin_long_work`].
+    pub fn begin_long_work(&mut self) -> Result<(), Interruption> {
+        Ok(self.place.as_mut().map_or(Ok(()), |place| place.evaluation.begin_long_work())?)
+    }
+
+    /// § All commands of a transaction are checked before the first one runs.
+    fn check(&self, Queued { row, args }: &Queued) -> Result<Step, Interruption> {
+        let (args, shared) = (args.args(), &self.caller.shared);
+        let abort = |error: WireError| Interruption::Refused(TransactionError::AbortedBy(error.into()).into());
+        let is_script = match row.run {
+            Run::Node(command) if is_whole_keyspace(command) => {
+                return self.check_whole(row, &args).map(|()| Step::Whole(command)).map_err(abort);
+            }
+            Run::Node(NodeCommand::Eval(_)) => true,
+            Run::Node(NodeCommand::Publish(kind)) => {
+                return self.check_turn_to_publish().map(|()| Step::Publish(kind));
+            }
+            Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
+            Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => false,
+        };
+        let target = match target_of(row, &args, &shared.local) {
+            Ok(target) => target,
+            Err(error) if error.is_cross_slot() => return Err(Interruption::Refused(error)),
+            Err(_) if is_script => return Ok(Step::Script),
+            Err(error) => return Ok(Step::Malformed(error)),
+        };
+        // With `--spread` the client's node has compared the key slots, and may have sent a part with several.
+        if !Spread::is_on() {
+            self.check_slot(target).map_err(Interruption::Refused)?;
+        }
+        let group = self.place.as_ref().ok_or(Interruption::NeedsKeys(target.key_slot))?.group;
+        match refusal_at(group, target, &args, &shared.local) {
+            Some(error) => Err(abort(error)),
+            None => Ok(if is_script { Step::Script } else { Step::Keyed(target) }),
+        }
+    }
+
+    /// With several groups, all keys of a request must have one key slot.
+    pub fn check_slot(&self, target: Target) -> Result<(), WireError> {
+        let is_own = !target.is_joint && self.place.as_ref().is_none_or(|place| place.key_slot == target.key_slot);
+        let shared = &self.caller.shared;
+        if is_own || shared.local.has_single_group() { Ok(()) } else { Err(shared.local.advise(WireError::CrossSlot)) }
+    }
+
+    fn holds(&mut self, watched: &Watched) -> Result<bool, Interruption> {
+        let Place { group, key_slot, evaluation, .. } =
+            self.place.as_mut().expect("a watched key routes the transaction");
+        let is_own = !watched.has_several_slots && watched.key_slot == Some(*key_slot);
+        if !is_own && !self.caller.shared.local.has_single_group() {
+            return Err(Interruption::Refused(self.caller.shared.local.advise(WireError::CrossSlot)));
+        }
+        for watch in &watched.watches {
+            if !watch.holds(group, evaluation)? {
+                return Ok(false);
+            }
+        }
+        // § Keys that were watched at another leader may have changed unseen.
+        Ok(watched.is_local())
+    }
+
+    /// A command that the connection runs after the commit may matter to the commands behind it already.
+    fn prepare_for(&mut self, row: &Row, args: &Args<'_>) {
+        match row.name {
+            "select" => self.database = database_argument(&args[1]).unwrap_or(self.database),
+            "client|caching" => self.cueing.iter_mut().for_each(Cueing::opt_in),
+            "script|load" => drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad)),
+            _ => (),
+        }
+    }
+
+    /// Runs a command with keys that has passed its checks.
+    pub fn keyed(&mut self, target: Target, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let reply_room = self.reply_room();
+        let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(target.key_slot))?;
+        let bytes = if target.code().is_some() { Queued::bytes_of(args) } else { 0 };
+        if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
+            return Err(Interruption::Refused(TransactionError::TooLarge.into()));
+        }
+        // § The writes are logged as one entry, so they must fit the disk together.
+        if bytes > 0
+            && !self.caller.shared.replication.replicas.space().fits((evaluation.logged_bytes() + bytes) as u64)
+        {
+            return Err(Interruption::Refused(WireError::DiskFull));
+        }
+        // § Nothing of the request is logged, so no replica has to hold what it would have made.
+        if bytes > 0 && evaluation.is_out_of_memory() && target.row.has(Flag::DenyOom) {
+            return Err(Interruption::Refused(WireError::OutOfMemory));
+        }
+        let first_op = evaluation.op_count();
+        reply.set_meter(reply_room);
+        let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
+        if !reply.end_meter(0) {
+            return Err(self.lack_of_memory());
+        } else if ran.is_err() {
+            return Err(self.interruption());
+        }
+        if let Some(cueing) = self.cueing {
+            cueing.cues(target.row, args, self.database).for_each(|cue| evaluation.add_cue(first_op, cue));
+        }
+        Ok(())
+    }
+}
+
+impl From<NotOwned> for Interruption {
+    fn from(NotOwned: NotOwned) -> Self {
+        Self::Reroute
+    }
+}

@@ -1,0 +1,83 @@
+//! What becomes of a request that finds too little memory.
+//!
+//! § It is discarded whole, even through `pcall`. A cache evicts for it, and it runs again when twice what it has
+//! measured is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted, it waits until the node is no
+//! longer low on memory. Its last try takes whatever is free, and then it is refused.
+
+use std::sync::Arc;
+
+use kvorum_command::{TransactionError, WireError};
+use kvorum_group::{Refusal, ReplyRoom};
+use kvorum_runtime::ledger::{Part, Reservation, Share};
+
+use crate::execute::evaluate::run::{Interruption, Running};
+
+impl Running<'_, '_> {
+    pub fn reservation(&mut self) -> &mut Reservation {
+        let ledger = self.caller.shared.replication.replicas.ledger();
+        match &mut self.place {
+            Some(place) => place.evaluation.reservation(),
+            None => self.own_reservation.get_or_insert_with(|| Reservation::new(ledger, Part::Scripts)),
+        }
+    }
+
+    /// The part of the free memory that a script's next instruction may take.
+    pub fn heap_share(&self) -> Share {
+        if self.caller.client.account.has_deferred() { Share::All } else { Share::Third }
+    }
+
+    /// The meter for the reply of one command. It must ignore a reservation that has taken all free memory.
+    pub fn reply_room(&mut self) -> Arc<ReplyRoom> {
+        let shared = &self.caller.shared;
+        if self.place.as_mut().is_some_and(|place| place.evaluation.reservation().takes_all()) {
+            return Arc::new(ReplyRoom::Committed(shared.replication.replicas.ledger().clone()));
+        }
+        shared.clients.budget.room.replies.clone()
+    }
+
+    /// Why the evaluation has not run the last command.
+    pub fn interruption(&mut self) -> Interruption {
+        let interruption = match self.place.as_mut().and_then(|place| place.evaluation.take_refusal()) {
+            Some(Refusal::TooLarge) => Interruption::Refused(WireError::NoMemoryLeft),
+            Some(Refusal::Shortage) => self.lack_of_memory(),
+            None => return Interruption::Reroute,
+        };
+        self.with_advice(interruption)
+    }
+
+    /// A script's heap has outgrown its reservation.
+    pub fn lack_of_heap(&mut self) -> Interruption {
+        let (is_short, bytes) = (self.reservation().is_short(), self.reservation().needed_bytes());
+        // Nothing is evicted for a script that has not been offered all of the free memory yet.
+        let may_evict = is_short || self.heap_share() == Share::All;
+        let waits = may_evict && self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(bytes));
+        let interruption = if waits { Interruption::Reroute } else { self.lack_of_memory() };
+        self.with_advice(interruption)
+    }
+
+    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for a request that writes.
+    pub fn lack_of(&mut self, bytes: usize) -> Interruption {
+        let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
+        let waits = writing.is_some_and(|place| place.evaluation.awaits_more_than(bytes as u64));
+        if waits { Interruption::Reroute } else { self.lack_of_memory() }
+    }
+
+    /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
+    pub fn lack_of_memory(&self) -> Interruption {
+        if self.caller.client.account.defer() {
+            Interruption::Reroute
+        } else {
+            Interruption::Refused(WireError::NoMemoryLeft)
+        }
+    }
+
+    /// Tells a client that tries to clean a full node how that can be done.
+    fn with_advice(&mut self, interruption: Interruption) -> Interruption {
+        match interruption {
+            Interruption::Refused(_) if self.reservation().is_freeing => {
+                Interruption::Refused(TransactionError::DeletesTooMuch.into())
+            }
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! What becomes of a request, from its words to its reply. Each part uses only those below it in this table.
+//!
+//! | part | holds |
+//! |---|---|
+//! | `pipeline` | answering the requests of one socket read, in order |
+//! | `blocking` | blocking commands |
+//! | `batch` | running consecutive reads and writes together |
+//! | `dispatch` | checking and routing one request |
+//! | `evaluate` | running transactions and scripts |
+
+mod batch;
+mod blocking;
+mod dispatch;
+mod evaluate;
+mod pipeline;
+
+pub use batch::{BatchReplies, Pass, RequestBatch};
+pub use blocking::{Patience, QUORUM_CHECK_INTERVAL, Waited, Waiter};
+pub use evaluate::{Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose};
+pub use pipeline::Pipeline;

@@ -1,0 +1,379 @@
+//! A run: consecutive scripts and transactions of a pipeline, and the plain commands among them. Hot path.
+//!
+//! A client library that shares one connection mixes all of these freely. They are evaluated together
+//! (`server/execute/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and ends at
+//! a barrier, a blocking command or a command that is split among groups.
+//!
+//! * § A plain command stays a plain command. It has its own permission check, reply and error, and its failure does
+//!   not affect its neighbours.
+//! * § Replies are sent in order. A command without keys, such as PUBLISH, runs on this node when its turn comes, and
+//!   so after everything ahead of it has committed in all groups.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use kvorum_command::acl::Permissions;
+use kvorum_command::{NodeCommand, Row, Run, Target, WireError};
+use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{OwnedArgs, Reply};
+use kvorum_raft::CHUNK_BYTES_MAX;
+use kvorum_runtime::clock::Boottime;
+
+use crate::commands;
+use crate::commands::CommandContext;
+use crate::execute::batch::STEP_COUNT_MAX;
+use crate::execute::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
+use crate::execute::evaluate::{Answer, Piece, Request, Work};
+use crate::execute::pipeline::request_pipeline::Pipeline;
+use crate::execute::pipeline::round::Rounds;
+use crate::forward::MIXED_LEVEL;
+use crate::per_group::{await_earlier_messages, is_full_elsewhere};
+use crate::session::{Flow, Queued, ReplyMode, append_long, offload_if_long};
+use crate::stats::Verdict;
+
+/// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
+const QUEUED_COUNT_MAX: usize = 256;
+
+/// A request of a run whose reply has not been sent.
+pub(super) struct Waiting {
+    /// The replies to the requests in front of it that were answered at once, such as MULTI's.
+    before: BytesMut,
+    /// Its index in the pipeline.
+    index: usize,
+    pub state: State,
+}
+
+pub(super) enum State {
+    Open(Open),
+    Answered(Arc<Request>, Answer),
+    /// A command without keys.
+    Inline(&'static Row, NodeCommand),
+    /// A plain command that has to be split, because the cluster has got a second group since the run began.
+    Split(&'static Row),
+    /// A transaction that is split when its turn comes; see `transaction_parts.rs`.
+    InParts(Open),
+}
+
+/// A request that its leader has yet to answer.
+pub(super) struct Open {
+    pub request: Arc<Request>,
+    /// A script without keys gets one at its first command with keys.
+    pub key_slot: Option<KeySlot>,
+    /// What its commands were checked against.
+    pub permissions: Arc<Permissions>,
+    /// It has keys of several key slots, and is a plain command or a transaction that is split.
+    pub is_joint: bool,
+}
+
+/// How a request becomes part of a run.
+enum Member {
+    Transactional(&'static Row),
+    Plain(Target),
+    Inline(&'static Row, NodeCommand),
+    Refused(Option<&'static Row>, WireError),
+}
+
+impl Waiting {
+    /// A part of a request, whose answer does not go to the client.
+    pub fn of_part(open: Open) -> Self {
+        Self { before: BytesMut::new(), index: 0, state: State::Open(open) }
+    }
+}
+
+impl Pipeline<'_, '_> {
+    /// Whether a run may hold plain commands, and may go to several groups at once.
+    ///
+    /// A monitor sees a script when it is evaluated and a plain command when it is answered, which would show a mixed
+    /// run out of order.
+    fn may_mix(&self) -> bool {
+        self.may_share_a_run()
+            && !self.shared.monitors.is_in_use()
+            && self.shared.replication.replicas.topology().level() >= MIXED_LEVEL
+    }
+
+    /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.
+    fn may_share_a_run(&self) -> bool {
+        self.session.reply_mode == ReplyMode::On && !self.session.has_caching_exception()
+    }
+
+    /// Whether the batch that was collected from `first` on can be the start of the run that follows it.
+    pub(super) fn begins_run(&self, first: usize) -> bool {
+        let last = first + self.batch.steps.len() - 1;
+        let bytes = self.requests.end(last) - first.checked_sub(1).map_or(0, |before| self.requests.end(before));
+        self.may_mix() && bytes <= CHUNK_BYTES_MAX / 2 && self.member(first, true).is_some()
+    }
+
+    /// Answers the run that begins at request `first`. Returns how many requests it had.
+    pub(super) async fn answer_run(&mut self, first: usize) -> io::Result<(usize, Flow)> {
+        let (may_mix, mut replies) = (self.may_mix(), Reply::new(self.session.protocol));
+        let (waiting, count) = self.collect_run(first, may_mix, &mut replies).await;
+        let (mark, was_muted) = (self.output.reply.len(), self.session.reply_mode != ReplyMode::On);
+        let flow = self.answer_waiting(waiting, may_mix).await?;
+        if flow == Flow::Continue {
+            self.output.reply.append_raw(replies.buffer());
+        }
+        if was_muted && count > 0 {
+            self.mute(mark);
+        }
+        if count >= QUEUED_COUNT_MAX {
+            tokio::task::yield_now().await;
+        }
+        Ok((count, flow))
+    }
+
+    /// Returns the requests that wait, and the number of all that were taken. `replies` is left with the replies behind
+    /// the last request that waits.
+    async fn collect_run(&mut self, first: usize, may_mix: bool, replies: &mut Reply) -> (VecDeque<Waiting>, usize) {
+        let end = self.requests.len().min(first + if self.may_share_a_run() { STEP_COUNT_MAX } else { 1 });
+        let (mut waiting, mut bytes, mut is_last) = (VecDeque::with_capacity(end - first), 0, false);
+        let mut next = first;
+        while next < end
+            && !is_last
+            && let Some(member) = self.member(next, may_mix)
+        {
+            let (index, args) = (next, self.requests.get(next, self.bytes));
+            next += 1;
+            let (request, is_joint) = match member {
+                Member::Transactional(row) => {
+                    let is_full = self.session.transaction.is_some()
+                        && is_full_elsewhere(row, &args, &self.shared.executor(), self.session).await;
+                    let admitted = self.admit(index, row, is_full.then_some(WireError::OutOfMemory), replies);
+                    let Some(admitted) = admitted else { continue };
+                    admitted
+                }
+                Member::Plain(Target { row, key_slot, is_joint }) => {
+                    let (work, bytes) = (Work::Command(Queued::new(row, &args)), Queued::bytes_of(&args));
+                    (Request { row, work, key_slot: Some(key_slot), bytes }, is_joint)
+                }
+                Member::Inline(row, command) => {
+                    is_last = self.holds_up_writes(command) || self.must_yield_after(command, &args, index - first);
+                    waiting.push_back(Waiting { before: replies.take(), index, state: State::Inline(row, command) });
+                    continue;
+                }
+                Member::Refused(row, error) => {
+                    self.refuse(row, &error, replies);
+                    continue;
+                }
+            };
+            bytes += request.bytes;
+            is_last = request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
+            let (key_slot, permissions) = (request.key_slot, self.session.permissions.clone());
+            let open = Open { request: Arc::new(request), key_slot, permissions, is_joint };
+            let state = if is_joint && !open.request.is_plain() { State::InParts(open) } else { State::Open(open) };
+            waiting.push_back(Waiting { before: replies.take(), index, state });
+        }
+        (waiting, next - first)
+    }
+
+    /// `None` if the request ends the run ahead of itself.
+    fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
+        let args = self.requests.get(index, self.bytes);
+        let spare = &mut Spare::default();
+        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), spare) {
+            Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
+            _ if !may_mix => return None,
+            // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
+            Dispatch::AtReplica(read) => {
+                match dispatch_keyed(read.target.row, &args, self.shared, self.session, spare) {
+                    forwarded @ Dispatch::Forwarded { .. } => forwarded,
+                    _ => return None,
+                }
+            }
+            dispatched => dispatched,
+        };
+        match dispatched {
+            // An evaluation would copy a large value several times. See also `end_of_batch`.
+            Dispatch::Keyed(Keyed { target, .. }) | Dispatch::Forwarded { target, .. } => {
+                let stands_alone =
+                    args.span() >= CHUNK_BYTES_MAX / 2 || (self.session.tracking.is_some() && self.is_swap(index));
+                (!stands_alone).then_some(Member::Plain(target))
+            }
+            Dispatch::Inline { row, command } => Some(Member::Inline(row, command)),
+            // It waits for the connection's earlier messages, as it will in the run.
+            Dispatch::Barrier { row, command: command @ NodeCommand::Publish(_) }
+                if !self.session.client.is_listener() =>
+            {
+                Some(Member::Inline(row, command))
+            }
+            // A delete in the run may make the room.
+            Dispatch::Refused { error: WireError::OutOfMemory, .. } => None,
+            Dispatch::Refused { row, error } => Some(Member::Refused(row, error)),
+            Dispatch::Barrier { .. }
+            | Dispatch::AtReplica(_)
+            | Dispatch::Split(_)
+            | Dispatch::Blocking(_)
+            | Dispatch::Park(_)
+            | Dispatch::Paused(_)
+            | Dispatch::Transactional(_)
+            | Dispatch::CrossProtocol => None,
+        }
+    }
+
+    #[cold]
+    fn refuse(&mut self, row: Option<&'static Row>, error: &WireError, replies: &mut Reply) {
+        let mark = replies.len();
+        error.reply(replies);
+        self.session.abort_transaction();
+        self.shared.stats.count_error(&replies.buffer()[mark..]);
+        row.into_iter().for_each(|row| self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO));
+        self.shared.stats.note_spread_refusal(error);
+        if let WireError::Acl(error) = error {
+            self.session.note_refusal(error, &self.shared.access());
+        }
+    }
+
+    async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>, may_mix: bool) -> io::Result<Flow> {
+        if !self.shared.config.cluster_enabled {
+            for waiting in &waiting {
+                if let State::Open(Open { request, .. }) = &waiting.state
+                    && request.has_script()
+                    && commands::lacks_scripts(self.shared, request.commands())
+                {
+                    Box::pin(commands::fetch_scripts(self.shared, request.commands())).await;
+                }
+            }
+        }
+        let mut rounds = Rounds::new(self.shared, may_mix);
+        while let Some(first) = waiting.front() {
+            let is_known =
+                !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
+            let (count, is_tracking) = (waiting.len(), self.shared.hot_keys.is_on());
+            while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
+                if is_tracking && let State::Answered(request, answer) = &ready.state {
+                    self.note_hot_answer(request, answer);
+                }
+                let is_in_parts = matches!(ready.state, State::InParts(_));
+                if self.deliver(ready).await == Flow::Close {
+                    return Ok(Flow::Close);
+                }
+                // Its reply is sent before the next is made.
+                if is_in_parts {
+                    break;
+                }
+            }
+            if !is_known {
+                self.shared.stats.node.unknown_outcomes.increment(1);
+                return Ok(Flow::Close);
+            }
+            if (1..count).contains(&waiting.len()) {
+                // § An invalidation must follow the reply of the read that it concerns.
+                if self.session.tracking.is_none() {
+                    self.output.take_pushes(&self.session.client.mailbox);
+                }
+                self.output.account().release_replies();
+                Box::pin(self.output.make_room(self.shared.parameters.tunables().client_output_limit)).await?;
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    async fn deliver(&mut self, Waiting { before, index, state }: Waiting) -> Flow {
+        self.output.reply.append_raw(&before);
+        // The rare steps of a run are boxed, because their state would be allocated and copied for every run.
+        match state {
+            State::Answered(request, answer) => self.send_answer(index, &request, answer).await,
+            State::Inline(row, command) => Box::pin(self.run_barrier(index, row, command)).await,
+            State::Split(row) => Box::pin(self.run_split(index, row)).await,
+            State::InParts(open) => Box::pin(self.run_in_parts(index, open)).await,
+            State::Open(_) => unreachable!("only requests with an answer are delivered"),
+        }
+    }
+
+    /// Sends an answer that is known to be true, and does what had to wait for that.
+    pub(super) async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
+        let mark = self.output.reply.len();
+        if !request.is_plain() {
+            answer.tally.done().for_each(|row| self.session.audit(row));
+            if answer.tally.done().any(|row| matches!(row.run, Run::Node(NodeCommand::Flushall | NodeCommand::Flushdb)))
+            {
+                Box::pin(self.drop_indexes_after(request, &answer)).await;
+            }
+            answer.tally.note_denials(&self.shared.access(), &self.session.client);
+            let (tally, shared) = (answer.tally, self.shared.clone());
+            offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
+        }
+        if !answer.messages.is_empty() {
+            Box::pin(await_earlier_messages(
+                self.shared.replication.replicas.node(),
+                &self.shared.executor(),
+                self.session,
+            ))
+            .await;
+            self.session.has_published_here = true;
+        }
+        answer.messages.iter().for_each(|message| message.publish(&self.shared.messaging()));
+        // A transaction that was refused has only its error as a piece.
+        let mut searched = Vec::new();
+        if answer.pieces.len() > 1 && request.commands().first().is_some_and(|first| commands::is_search(first.row)) {
+            searched =
+                Box::pin(commands::search_together(request.commands(), &self.shared.executor(), self.session)).await;
+        }
+        for piece in answer.pieces {
+            match piece {
+                Piece::Reply(bytes) => append_long(&mut self.output.reply, bytes).await,
+                Piece::Command(number) if let Some(reply) = searched.get_mut(number).and_then(Option::take) => {
+                    self.shared.stats.count_reply(request.commands()[number].row, reply.buffer(), Duration::ZERO);
+                    append_long(&mut self.output.reply, reply.into_bytes()).await;
+                }
+                Piece::Command(number) => {
+                    tokio::task::consume_budget().await;
+                    if Box::pin(self.run_queued(&request.commands()[number])).await == Flow::Close {
+                        return Flow::Close;
+                    }
+                }
+            }
+        }
+        let reply = self.output.reply.buffer().get(mark..).unwrap_or_default();
+        self.shared.stats.count_reply(request.row, reply, answer.took);
+        if request.is_plain() && reply.first() != Some(&b'-') {
+            self.session.audit(request.row);
+        }
+        if index + 1 == self.requests.len() {
+            self.session.client.mark_active(Boottime::now(), self.shared.stats.number(request.row));
+        }
+        self.show_to_monitors(index);
+        let usec = i64::try_from(answer.took.as_micros()).unwrap_or(i64::MAX);
+        self.note_slow(usec, std::iter::once((index, request.row)));
+        Flow::Continue
+    }
+
+    /// Drops the search indexes after a transaction or script that has emptied database 0. § After a SELECT it is not
+    /// known which database a FLUSHDB has emptied, so the indexes stay.
+    async fn drop_indexes_after(&self, request: &Request, answer: &Answer) {
+        let has_run = |name| answer.tally.done().any(|row| row.name == name);
+        let has_selected = has_run("select") || request.commands().iter().any(|command| command.row.name == "select");
+        // § A request that ends in an error may have had its writes discarded.
+        let has_failed = matches!(answer.pieces.first(), Some(Piece::Reply(reply)) if reply.starts_with(b"-"));
+        if !has_failed
+            && (has_run("flushall") || (self.session.database == 0 && !has_selected))
+            && let Err(error) = commands::drop_all_indexes(&self.shared.executor()).await
+        {
+            tracing::warn!(%error, "a transaction or script has flushed the keys");
+        }
+    }
+
+    /// Runs a transaction's command that touches no keys.
+    async fn run_queued(&mut self, Queued { row, args }: &Queued) -> Flow {
+        let Run::Node(command) = row.run else { unreachable!("commands with keys are evaluated") };
+        // Nothing waits inside a transaction.
+        let brief = (command == NodeCommand::Wait).then(|| {
+            let mut words: Vec<&[u8]> = args.args().iter().collect();
+            *words.last_mut().expect("the timeout is the last word") = b"1";
+            OwnedArgs::from_words(&words)
+        });
+        let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
+        let began = Boottime::now();
+        let flow = Box::pin(commands::run_barrier(command, &args, &mut context)).await;
+        let took = Boottime::now().saturating_since(began);
+        if let NodeCommand::Client(command) = command {
+            self.session.settle_queued(command, &self.shared.tracker);
+        }
+        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
+        self.note_slow_commands(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((args, *row)));
+        flow
+    }
+}

@@ -1,0 +1,305 @@
+//! A round: one attempt to have the open requests of a run (`mixed_run.rs`) evaluated by their leaders. Hot path.
+//!
+//! Each group gets one call, and all calls are under way at the same time. A leader answers a prefix of its call, and
+//! the rest stays open for the next round.
+//!
+//! * § All calls of a round are formed by the same routes, so the requests for one key are in one call and keep their
+//!   order.
+//! * § A leader publishes the messages of a script or transaction when it applies the writes. So a request may publish
+//!   only if nothing ahead of it is still to be done outside its own call. Any other that tries is left for a later
+//!   round.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use kvorum_command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
+use kvorum_protocol::Reply;
+use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_topology::GroupId;
+use smallvec::{SmallVec, smallvec};
+
+use crate::execute::batch::{CALLS_PER_NODE_MAX, compute};
+use crate::execute::dispatch::is_splittable;
+use crate::execute::evaluate::{
+    Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose,
+};
+use crate::execute::pipeline::mixed_run::{Open, State, Waiting};
+use crate::forward::{Attempt, Leader, Retry, Subject, leader_now};
+use crate::per_group::{await_earlier_messages, has_earlier_messages};
+use crate::session::{Queued, Session};
+use crate::shared::Shared;
+
+/// A round takes no request from behind so many bytes of answers that wait for their turn.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// Most runs have one call, and many have one request.
+type Few<T> = SmallVec<[T; 1]>;
+
+/// What the rounds of one run share.
+pub(super) struct Rounds<'a> {
+    shared: &'a Arc<Shared>,
+    retry: Retry<'a>,
+    has_several_calls: bool,
+    /// A request may have been left over because it published too early. Requests that might publish now wait for their
+    /// turn, instead of being evaluated in vain.
+    is_publishing: bool,
+}
+
+/// § A write may or may not have happened, so the connection must be closed.
+pub(super) struct UnknownOutcome;
+
+/// The requests of a round for one group.
+struct Call {
+    leader: Leader,
+    group: GroupId,
+    /// Where each request stands among those that wait.
+    places: Few<usize>,
+    series: Series,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
+        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false }
+    }
+
+    /// Makes one round. The first of the requests must be open.
+    pub async fn attempt(
+        &mut self,
+        waiting: &mut VecDeque<Waiting>,
+        session: &mut Session,
+    ) -> Result<(), UnknownOutcome> {
+        let first = &mut waiting[0].state;
+        let State::Open(Open { request, key_slot, is_joint, .. }) = first else {
+            unreachable!("the caller has checked")
+        };
+        let (request, shared) = (request.clone(), self.shared);
+        let Some(key_slot) = *key_slot else {
+            return Box::pin(self.attempt_without_keys(first, request, session)).await;
+        };
+        if *is_joint && !shared.local.has_single_group() {
+            let error = shared.local.advise(WireError::CrossSlot);
+            let is_split = !shared.config.cluster_enabled
+                && request.commands().first().is_some_and(|own| is_splittable(request.row, &own.args.args(), &error));
+            *first = if is_split { State::Split(request.row) } else { refused(request, &error, session) };
+            return Ok(());
+        }
+        let detour = session.detour(request.row, key_slot, &shared.local);
+        match self.retry.next_leader(key_slot, detour, request.bytes, &shared.forwarder()).await {
+            Ok(_) => (),
+            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
+            Err(WireError::Moved { .. }) if request.watched().is_some() => {
+                *first = State::Answered(request, answer_with(session, Reply::null_array));
+                return Ok(());
+            }
+            Err(error) => {
+                session.note_redirect();
+                *first = refused(request, &error, session);
+                return Ok(());
+            }
+        }
+        session.refresh_permissions(&shared.users);
+        waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
+        let calls = loop {
+            let version = shared.replication.routes.version();
+            let calls = self.divide(waiting, session);
+            if version == shared.replication.routes.version() {
+                break calls;
+            }
+        };
+        let outcome = self.make_calls(calls, waiting, session).await;
+        if !matches!(waiting[0].state, State::Open(_)) {
+            self.retry = Retry::new(&shared.local);
+        }
+        outcome
+    }
+
+    /// Runs the request on this node, until it ends or comes to a command with keys.
+    async fn attempt_without_keys(
+        &self,
+        state: &mut State,
+        request: Arc<Request>,
+        session: &Session,
+    ) -> Result<(), UnknownOutcome> {
+        let (caller, running) = (caller(self.shared, session), request.clone());
+        let answered = compute(&self.shared.scripting, move || answer_without_keys(&running, &caller)).await;
+        match (answered.map_err(|_| UnknownOutcome)?, &mut *state) {
+            (Ok(answer), _) => *state = State::Answered(request, answer),
+            (Err(key_slot), State::Open(open)) => {
+                open.key_slot = key_slot.map(|reached| if Spread::is_on() { KeySlot::HOME } else { reached });
+                session.client.account.reserve_deferred().await;
+            }
+            (Err(_), _) => unreachable!("the request was open"),
+        }
+        Ok(())
+    }
+
+    /// Divides the open requests into calls, up to the first that cannot be sent now.
+    fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
+        let (shared, topology) = (self.shared, self.shared.replication.replicas.topology());
+        let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
+        let has_single_group = shared.local.has_single_group();
+        // Nothing so far is to be done outside the first call.
+        let mut is_in_turn = true;
+        // The call with an EVAL whose script is not cached yet. An EVALSHA in another call might not find it.
+        let mut compiling = None;
+        for (place, Waiting { state, .. }) in waiting.iter().enumerate() {
+            let Open { request, key_slot, is_joint, .. } = match state {
+                State::Open(open) if held_bytes < HELD_BYTES_MAX => open,
+                State::Open(_) | State::Split(_) | State::InParts(_) => break,
+                State::Answered(_, answer) => {
+                    held_bytes += answer.bytes();
+                    continue;
+                }
+                State::Inline(_, command) => {
+                    is_in_turn &= !matches!(command, NodeCommand::Publish(_));
+                    continue;
+                }
+            };
+            // With one group, whichever keys a script without declared keys may use are in that group.
+            // With `--spread`, it runs at home.
+            let beside = calls
+                .first()
+                .map(|call| call.series.requests[0].1)
+                .filter(|first| has_single_group || (Spread::is_on() && *first == KeySlot::HOME));
+            let Some(key_slot) = key_slot.or(beside) else { break };
+            // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets
+            // it.
+            if (request.watched().is_some() && !calls.is_empty()) || (*is_joint && !has_single_group) {
+                break;
+            }
+            let detour = session.detour(request.row, key_slot, &shared.local);
+            let Some(Ok(leader)) = leader_now(Subject::KeySlot(key_slot), detour, &shared.replication) else { break };
+            let group = match &leader {
+                Leader::Local(group) => group.id(),
+                Leader::Remote(_) => topology.group_of(key_slot.slot()),
+            };
+            let at = calls.iter().position(|call| call.group == group && call.leader == leader).unwrap_or(calls.len());
+            is_in_turn &= at == 0;
+            if (at > 0 && !self.has_several_calls)
+                || (!is_in_turn && self.is_publishing && request.may_publish())
+                || compiling.is_some_and(|call| call != at)
+            {
+                break;
+            }
+            if at == calls.len() {
+                // The group waits for the next round with all its requests.
+                if calls.iter().filter(|call| call.leader == leader).count() == CALLS_PER_NODE_MAX {
+                    continue;
+                }
+                calls.push(Call { leader, group, places: Few::new(), series: Series::default() });
+            }
+            calls[at].places.push(place);
+            calls[at].series.requests.push((request.clone(), key_slot));
+            calls[at].series.publishing_count += usize::from(is_in_turn);
+            if !has_single_group && compiles(request, shared) {
+                compiling = Some(at);
+            }
+        }
+        calls
+    }
+
+    async fn make_calls(
+        &mut self,
+        calls: Few<Call>,
+        waiting: &mut VecDeque<Waiting>,
+        session: &mut Session,
+    ) -> Result<(), UnknownOutcome> {
+        let shared = self.shared;
+        if let Some(Call { leader, series, .. }) = calls.first() {
+            let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.replicas.node() };
+            if has_earlier_messages(publisher, &shared.local, session) && series.may_publish() {
+                Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
+            }
+        }
+        let (mut local, mut forwarded) = (Few::new(), Vec::new());
+        for Call { leader, group, places, series } in calls {
+            let series = Arc::new(series);
+            match leader {
+                Leader::Local(group) => local.push((places, series, group)),
+                Leader::Remote(node) => {
+                    let sent = Box::pin(Forwarded::send(node, group, &series, &shared.forwarder(), session)).await;
+                    forwarded.push((places, series, sent));
+                }
+            }
+        }
+        let proposed: Few<_> = match &local[..] {
+            [] if forwarded.len() <= 1 => Few::new(),
+            [(_, series, group)] if forwarded.is_empty() => smallvec![propose(group, series, shared, session).await],
+            all => {
+                let forwarder = shared.forwarder();
+                // § A leader closes a client whose long response is neither pulled nor parked, so none waits its turn.
+                let receiving: Vec<_> = forwarded
+                    .iter_mut()
+                    .filter_map(|(_, series, sent)| Some(sent.as_mut().ok()?.receive(series, &forwarder)))
+                    .collect();
+                let proposing = join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session)));
+                tokio::join!(proposing, join_all(receiving)).0.into()
+            }
+        };
+        let mut result = Ok(());
+        for ((places, series, _), proposed) in local.into_iter().zip(proposed) {
+            result = self.place(proposed.take_in(session), &places, &series, waiting).and(result);
+        }
+        for (places, series, sent) in forwarded {
+            let attempt = match sent {
+                Ok(sent) => Box::pin(sent.complete(&series, &shared.forwarder(), session)).await,
+                Err(attempt) => attempt,
+            };
+            result = self.place(attempt, &places, &series, waiting).and(result);
+        }
+        result
+    }
+
+    fn place(
+        &mut self,
+        attempt: Attempt<Vec<Answer>>,
+        places: &[usize],
+        series: &Series,
+        waiting: &mut VecDeque<Waiting>,
+    ) -> Result<(), UnknownOutcome> {
+        let answers = match attempt {
+            Attempt::Done(answers) => answers,
+            Attempt::NotDone => Vec::new(),
+            Attempt::Unknown => return Err(UnknownOutcome),
+        };
+        let left = series.requests.get(answers.len()).filter(|_| answers.len() >= series.publishing_count);
+        self.is_publishing |= left.is_some_and(|(request, _)| request.may_publish());
+        for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&series.requests) {
+            waiting[*place].state = State::Answered(request.clone(), answer);
+        }
+        Ok(())
+    }
+}
+
+fn refused(request: Arc<Request>, error: &WireError, session: &Session) -> State {
+    State::Answered(request, answer_with(session, |reply| error.reply(reply)))
+}
+
+/// § A leader takes no call that was checked against older users than its own, so a request is checked again if the
+/// user's permissions have changed while it waited.
+fn check_again(state: &mut State, shared: &Shared, session: &Session) {
+    let State::Open(Open { request, permissions, .. }) = state else { return };
+    if Arc::ptr_eq(permissions, &session.permissions) {
+        return;
+    }
+    *permissions = session.permissions.clone();
+    let commands = request.commands().iter().map(|Queued { row, args }| (*row, args.args()));
+    let checked = permissions.check_sequence(session.database, commands);
+    let Err(denial) = checked else { return };
+    session.note_refusal(&denial, &shared.access());
+    let error = match request.work {
+        Work::Transaction { .. } => TransactionError::AbortedBy(Box::new(denial.into())).into(),
+        Work::Script(_) | Work::Command(_) => denial.into(),
+    };
+    *state = refused(request.clone(), &error, session);
+}
+
+/// Whether the request brings a script that this node has not cached.
+fn compiles(request: &Request, shared: &Shared) -> bool {
+    request.has_script()
+        && request.commands().iter().any(|Queued { row, args }| {
+            matches!(row.run, Run::Node(NodeCommand::Eval(ScriptSource::Text)))
+                && !shared.scripts.holds(&args.args()[1])
+        })
+}

@@ -1,0 +1,90 @@
+//! Commands that are split among several groups, with `--cluster-enabled no`. `server/commands/across/` does the work.
+//!
+//! Such a command stands between two request batches, so its parts can neither overtake earlier requests nor be
+//! overtaken. While the cluster has one group it is an ordinary joint op instead.
+
+use std::time::Duration;
+
+use kvorum_command::{Row, TransactionError};
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::task;
+
+use super::mixed_run::{Open, State};
+use super::round::Rounds;
+use super::transaction_parts::Division;
+use crate::clients::Use;
+use crate::commands;
+use crate::commands::CommandContext;
+use crate::execute::evaluate::{Answer, answer_with};
+use crate::execute::pipeline::request_pipeline::Pipeline;
+use crate::session::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
+
+/// The parts of a transaction, their calls or ops, and the buffers that those have outgrown.
+const PART_COPIES: usize = 3;
+
+impl Pipeline<'_, '_> {
+    /// As for every command with keys, the time spent waiting does not count as the command's.
+    pub(super) async fn run_split(&mut self, request: usize, row: &'static Row) -> Flow {
+        let (args, mark) = (self.requests.get(request, self.bytes), self.output.reply.len());
+        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
+        task::name_command(row.name);
+        self.show_to_monitors(request);
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
+        // Boxed, because its state would make every connection's task larger.
+        let flow = Box::pin(commands::run_split(row, &args, &mut context)).await;
+        self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], Duration::ZERO);
+        self.note_hot_command(request, row, self.output.reply.total_len_of(&(mark..self.output.reply.len())));
+        self.note_slow(0, std::iter::once((request, row)));
+        self.mute(mark);
+        flow
+    }
+
+    pub(super) async fn run_in_parts(&mut self, index: usize, whole: Open) -> Flow {
+        let Some(answer) = self.answer_in_parts(&whole).await else {
+            self.shared.stats.node.unknown_outcomes.increment(1);
+            return Flow::Close;
+        };
+        if self.shared.hot_keys.is_on() {
+            self.note_hot_answer(&whole.request, &answer);
+        }
+        self.send_answer(index, &whole.request, answer).await
+    }
+
+    /// § `None` if a part may or may not have happened. Parts that have not happened are formed again by the newest
+    /// routes, until all are done or one is refused.
+    async fn answer_in_parts(&mut self, whole: &Open) -> Option<Answer> {
+        let (shared, request, protocol) = (self.shared, whole.request.clone(), self.session.protocol);
+        let bytes = offload_if_long(request.bytes, move || Division::bytes_of(&request)).await?;
+        let (budget, request) = (&shared.clients.budget, whole.request.clone());
+        let admitted = match bytes > TRANSACTION_BYTES_MAX {
+            true => Err(TransactionError::TooLarge.into()),
+            false => {
+                budget
+                    .admit_copies(PART_COPIES * bytes, if request.may_write() { Use::Write } else { Use::Other })
+                    .await
+            }
+        };
+        if let Err(error) = admitted {
+            return Some(answer_with(self.session, |reply| error.reply(reply)));
+        }
+        let mut division = offload_if_long(bytes, move || Division::new(request)).await?;
+        let mut rounds = Rounds::new(shared, true);
+        while !division.is_settled() {
+            let (topology, permissions) = (shared.replication.replicas.topology(), whole.permissions.clone());
+            let (mut parts, mut divided) =
+                offload_if_long(bytes, move || (division.parts(&topology, &permissions), division)).await?;
+            rounds.attempt(&mut parts, self.session).await.ok()?;
+            let reply_bytes =
+                parts.iter().map(|part| if let State::Answered(_, answer) = &part.state { answer.bytes() } else { 0 });
+            division =
+                offload_if_long(bytes + reply_bytes.sum::<usize>(), move || divided.take_in(parts).map(|()| divided))
+                    .await??;
+        }
+        if let Err(error) = budget.admit_copies(2 * division.reply_bytes, Use::Other).await {
+            task::drop_elsewhere(division);
+            // § After a write, the error would be untrue.
+            return (!whole.request.may_write()).then(|| answer_with(self.session, |reply| error.reply(reply)));
+        }
+        offload_if_long(bytes + division.reply_bytes, move || division.into_answer(protocol)).await
+    }
+}

@@ -1,0 +1,94 @@
+//! Where a command's keys lie, and whether their group can take the command now. Hot path.
+
+use kvorum_command::{Row, Target, WireError};
+use kvorum_group::Group;
+use kvorum_protocol::Args;
+use kvorum_protocol::slot::{KeySlot, Spread};
+
+use crate::local_node::LocalNode;
+use crate::session::KeyMix;
+
+/// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
+#[inline]
+pub fn target_of(row: &'static Row, args: &Args<'_>, local: &LocalNode) -> Result<Target, WireError> {
+    let refusal = match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
+        (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
+        // Every row that reads or writes names a key; `resolve` has counted the words.
+        (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
+        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
+        (Err(error), _) => return Err(error),
+    };
+    if refusal == WireError::CrossSlot && Spread::is_on() {
+        return Err(two_keys_apart(row, args).error());
+    } else if !local.has_single_group() {
+        return Err(local.advise(refusal));
+    }
+    let key_slots = kvorum_command::key_slots_of(row, args)?;
+    // A redirect names the slot of the first key, which is the one that the client routed by.
+    let key_slot = kvorum_command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
+    Ok(Target { row, key_slot, is_joint: true })
+}
+
+#[cold]
+fn two_keys_apart(row: &Row, args: &Args<'_>) -> KeyMix {
+    let (mut mix, mut keys) = (KeyMix::default(), kvorum_command::keys_of(row, args));
+    while let Some(key) = keys.next().filter(|_| !mix.is_apart()) {
+        mix.add(key);
+    }
+    mix
+}
+
+fn is_write(row: &Row) -> bool {
+    row.run.plan().is_some()
+}
+
+#[inline]
+pub fn argument_bytes(args: &Args<'_>) -> usize {
+    args.iter().map(<[u8]>::len).sum()
+}
+
+/// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
+/// refused write certainly does not happen.
+#[inline]
+pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
+    if target.is_joint && !local.has_single_group() {
+        Some(local.advise(WireError::CrossSlot))
+    } else if group.is_following() {
+        if is_write(target.row) {
+            Some(WireError::Following)
+        } else {
+            group.lacks_snapshot().then_some(WireError::Loading)
+        }
+    } else if finds_no_space(target.row, args, group, local) {
+        Some(WireError::DiskFull)
+    } else if is_write(target.row) && lacks_replicas(group, local) {
+        Some(WireError::TooFewReplicas)
+    } else if is_write(target.row) && group.lacks_memory(|| kvorum_command::needed_bytes(target.row, args)) {
+        Some(WireError::OutOfMemory)
+    } else {
+        None
+    }
+}
+
+/// [`refusal_at`] for FLUSHALL and FLUSHDB.
+pub fn refusal_of_flush(group: &Group, local: &LocalNode) -> Option<WireError> {
+    if group.is_following() {
+        Some(WireError::Following)
+    } else if group.refuses_writes() {
+        Some(WireError::DiskFull)
+    } else {
+        lacks_replicas(group, local).then_some(WireError::TooFewReplicas)
+    }
+}
+
+/// Whether a write could be committed on fewer followers than `min-replicas-to-write`.
+#[inline]
+fn lacks_replicas(group: &Group, local: &LocalNode) -> bool {
+    let wanted = local.config.min_replicas_to_write as usize;
+    wanted > 0 && group.quorum_follower_count() < wanted
+}
+
+/// A write that could not be logged.
+fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, local: &LocalNode) -> bool {
+    is_write(row) && (group.refuses_writes() || !local.replication.replicas.space().fits(argument_bytes(args) as u64))
+}

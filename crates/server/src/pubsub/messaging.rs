@@ -1,0 +1,31 @@
+//! The parts of a node that publishing, tracking and MONITOR use.
+
+use std::time::Duration;
+
+use crate::clients::Clients;
+use crate::local_node::LocalNode;
+use crate::pubsub::feeds::{Relay, RemoteListeners};
+use crate::pubsub::monitors::Monitors;
+use crate::pubsub::seen_messages::SeenMessages;
+use crate::pubsub::subscriptions::Subscriptions;
+use crate::pubsub::tracker::Tracker;
+
+/// The service that delivers pushes: messages, invalidations and MONITOR lines.
+#[derive(Debug, Clone, Copy)]
+pub struct Messaging<'a> {
+    pub(crate) local: &'a LocalNode,
+    pub(crate) clients: &'a Clients,
+    pub(crate) subscriptions: &'a Subscriptions,
+    pub(crate) monitors: &'a Monitors,
+    pub(crate) tracker: &'a Tracker,
+    pub(crate) relay: &'a Relay,
+    pub(crate) remote_listeners: &'a RemoteListeners,
+    pub(crate) seen_messages: &'a SeenMessages,
+}
+
+impl Messaging<'_> {
+    /// A feed whose echoes are later than this counts as interrupted.
+    pub(crate) fn feed_lag_max(&self) -> Duration {
+        self.local.config.election_timeout_max() + Relay::INTERVAL
+    }
+}

@@ -1,0 +1,9 @@
+//! What a node keeps for the `FT.*` commands between requests.
+//!
+//! `searches` holds the permits, the figures and the cursors of aggregates, and `rows` limits the memory of results.
+
+mod rows;
+mod searches;
+
+pub(crate) use rows::{ROOM_WAIT_MAX, RowRoom};
+pub(crate) use searches::{Cursor, SearchFigures, Searches};

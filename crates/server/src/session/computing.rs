@@ -1,0 +1,123 @@
+//! Builds a client's long replies away from the async workers.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use kvorum_command::{Job, WireError};
+use kvorum_protocol::Reply;
+use kvorum_runtime::ledger::{Grant, POLL_INTERVAL};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use crate::clients::{Account, Buffer, Meter, ReplyLimits, Reservation, Shortage};
+use crate::session::fetching::fetch_ahead;
+use crate::session::reply_locations::may_adopt;
+use crate::session::state::Session;
+
+/// A long reply is copied in parts of this size.
+const PART_BYTES: usize = 1 << 20;
+
+/// A reply that may be built now.
+#[derive(Debug)]
+pub(crate) enum Admitted {
+    /// Its cold strings are counted, and so is the reply. A large read has a grant.
+    Counted(Option<Grant>),
+    /// Its size is unknown, and the node had room when the permit to compute came.
+    Permitted(OwnedSemaphorePermit),
+}
+
+impl Admitted {
+    /// Admits the first of a connection's jobs, and fetches its cold strings. § This never waits for memory, since the
+    /// jobs hold records; see `clients/budget/reads.rs`.
+    pub async fn first_of(
+        jobs: &mut [impl AsMut<Job>],
+        reserved: Option<Reservation>,
+        limits: &ReplyLimits<'_>,
+        account: &Account,
+    ) -> Result<Self, Shortage> {
+        let place_count = jobs[0].as_mut().cold_read().map(|read| read.places().len());
+        match place_count {
+            // An earlier job's fetch has covered it.
+            Some(0) => Ok(Self::Counted(None)),
+            Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await.map(Self::Counted),
+            None => Box::pin(Self::while_there_is_room(reserved, limits, account)).await,
+        }
+    }
+
+    /// Builds the reply on another thread. It is an error if memory runs out.
+    ///
+    /// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the
+    /// limit.
+    pub async fn compute(
+        self,
+        write: impl FnOnce(&mut Reply) + Send + 'static,
+        limits: &ReplyLimits<'_>,
+        session: &Session,
+    ) -> Option<Reply> {
+        let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
+        let (permit, grant) = match self {
+            Self::Counted(grant) => (limits.computing.clone().acquire_owned().await.ok()?, grant),
+            Self::Permitted(permit) => (permit, None),
+        };
+        let work = move || {
+            let is_counted = grant.is_some();
+            reply.set_meter(Arc::new(Meter::new(client.clone(), grant)));
+            write(&mut reply);
+            client.account.add(Buffer::Replies, if is_counted || reply.is_discarded() { 0 } else { reply.total_len() });
+            if !reply.end_meter(0) {
+                WireError::NoMemoryLeft.reply(&mut reply);
+            }
+            drop(permit);
+            reply
+        };
+        kvorum_raft::blocking(work).await.ok()
+    }
+
+    async fn while_there_is_room(
+        reserved: Option<Reservation>,
+        limits: &ReplyLimits<'_>,
+        account: &Account,
+    ) -> Result<Self, Shortage> {
+        let has_pass = reserved.is_some_and(|reservation| reservation.has_pass);
+        let (mut acquiring, mut permit) = (pin!(limits.computing.clone().acquire_owned()), None);
+        while has_pass || account.has_room() {
+            if let Some(permit) = permit {
+                return Ok(Self::Permitted(permit));
+            }
+            permit = timeout(POLL_INTERVAL, &mut acquiring).await.ok().map(|own| own.expect("it is never closed"));
+        }
+        Err(Shortage::OF_ROOM)
+    }
+}
+
+/// Waits for room, and then is like [`Admitted::compute`]. For work that holds no records, or cannot be repeated.
+pub async fn compute_reply(
+    write: impl FnOnce(&mut Reply) + Send + 'static,
+    limits: &ReplyLimits<'_>,
+    session: &Session,
+) -> Option<Reply> {
+    let mut reserved = None;
+    loop {
+        match Admitted::while_there_is_room(reserved, limits, &session.client.account).await {
+            Ok(admitted) => return admitted.compute(write, limits, session).await,
+            Err(shortage) => reserved = Some(Reservation::wait(&session.client, shortage).await),
+        }
+    }
+}
+
+/// Appends encoded replies. Long ones are not copied if they are the first, and otherwise other tasks get their turn
+/// between the parts of the copy.
+pub(crate) async fn append_long(reply: &mut Reply, bytes: BytesMut) {
+    if bytes.len() <= PART_BYTES {
+        return reply.append_raw(&bytes);
+    } else if reply.is_empty() && !reply.is_discarded() && reply.meter().is_none() && may_adopt(&bytes) {
+        *reply.buffer_mut() = bytes;
+        return;
+    }
+    reply.make_room(bytes.len());
+    for part in bytes.chunks(PART_BYTES) {
+        reply.append_raw(part);
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,47 @@
+//! Fetches the cold strings of a client's reads. The wait holds no thread, lock, lease or computing permit.
+
+use kvorum_command::{Job, WireError};
+use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
+use kvorum_raft::pause;
+use kvorum_runtime::ledger::Grant;
+
+use crate::clients::{Account, Refusal, Reservation, Shortage};
+
+/// More strings take a worker too long to set up, so their job fetches them on its own thread.
+const PLACE_COUNT_MAX: usize = 2048;
+
+/// Fetches together what the first of these jobs need, up to about one batch. The first job has cold strings, and gets
+/// an error if the node has no memory for them. A large fetch returns the grant for its reply.
+pub(super) async fn fetch_ahead(
+    jobs: &mut [impl AsMut<Job>],
+    reserved: Option<Reservation>,
+    account: &Account,
+) -> Result<Option<Grant>, Shortage> {
+    let (mut reads, mut bytes) = (Vec::new(), 0);
+    for job in &mut *jobs {
+        let Some(read) = job.as_mut().cold_read().filter(|read| read.places().len() > 0) else { continue };
+        if reads.is_empty() || bytes + read.reply_bytes() <= FETCHED_BYTES_AT_ONCE {
+            bytes += read.reply_bytes();
+            reads.push(read);
+        }
+    }
+    let mut grant = match account.admit_read(bytes, reserved) {
+        Ok(grant) => grant,
+        Err(Refusal::Deferred(shortage)) => return Err(shortage),
+        Err(Refusal::NoMemory) => {
+            *jobs[0].as_mut() = Job::new(|reply| WireError::NoMemoryLeft.reply(reply));
+            return Ok(None);
+        }
+    };
+    if reads.iter().map(|read| read.places().len()).sum::<usize>() <= PLACE_COUNT_MAX {
+        let places = reads.iter().flat_map(|read| read.places()).collect();
+        let fetched_bytes: usize = reads.iter().map(|read| read.bytes).sum();
+        let mut values = Fetch::begin(places, Urgency::Awaited).await.into_iter();
+        pause().await;
+        reads.into_iter().for_each(|read| read.fill_in(&mut values));
+        if let Some(grant) = &mut grant {
+            grant.try_resize(grant.bytes().saturating_sub(fetched_bytes as u64));
+        }
+    }
+    Ok(grant)
+}

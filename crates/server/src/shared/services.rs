@@ -1,0 +1,72 @@
+//! Which parts of [`Shared`] each service gets. A service is a struct of references, so it costs no allocation.
+
+use crate::access::Access;
+use crate::backup::Backups;
+use crate::clients::{Diagnostics, ReplyLimits};
+use crate::forward::Forwarder;
+use crate::per_group::Executor;
+use crate::pubsub::Messaging;
+use crate::resharding::Resharding;
+use crate::shared::parts::Shared;
+
+impl Shared {
+    #[inline]
+    #[doc(hidden)]
+    pub fn messaging(&self) -> Messaging<'_> {
+        Messaging {
+            local: &self.local,
+            clients: &self.clients,
+            subscriptions: &self.pubsub,
+            monitors: &self.monitors,
+            tracker: &self.tracker,
+            relay: &self.relay,
+            remote_listeners: &self.remote_listeners,
+            seen_messages: &self.seen_messages,
+        }
+    }
+
+    #[inline]
+    #[doc(hidden)]
+    pub fn access(&self) -> Access<'_> {
+        Access {
+            local: &self.local,
+            users: &self.users,
+            acl_log: &self.acl_log,
+            clients: &self.clients,
+            subscriptions: &self.pubsub,
+            stats: &self.stats,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn reply_limits(&self) -> ReplyLimits<'_> {
+        let Self { local, clients, output_bytes, computing, .. } = self;
+        ReplyLimits { local, budget: &clients.budget, output_bytes, computing }
+    }
+
+    #[inline]
+    pub(crate) fn forwarder(&self) -> Forwarder<'_> {
+        let Self { local, parking, tickets, departures, relay, tracker, stats, latency, .. } = self;
+        Forwarder { local, parking, tickets, departures, relay, tracker, stats, latency }
+    }
+
+    #[doc(hidden)]
+    pub fn executor(&self) -> Executor<'_> {
+        let (forwarder, access, limits) = (self.forwarder(), self.access(), self.reply_limits());
+        Executor { local: &self.local, forwarder, access, limits, searches: &self.searches }
+    }
+
+    pub(crate) fn backups(&self) -> Backups<'_> {
+        Backups { local: &self.local, saves: &self.saves, stats: &self.stats }
+    }
+
+    pub(crate) fn resharding(&self) -> Resharding<'_> {
+        Resharding { local: &self.local, migrations: &self.migrations }
+    }
+
+    #[doc(hidden)]
+    pub fn diagnostics(&self) -> Diagnostics<'_> {
+        let Self { local, clients, stats, hot_keys, scanning_sizes, .. } = self;
+        Diagnostics { local, clients, stats, hot_keys, scanning_sizes }
+    }
+}
